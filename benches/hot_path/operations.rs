@@ -4,14 +4,14 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use peer::core::apply::conflict::RowCheck;
-use peer::core::apply::group::{Group, GroupLimits, GroupTable, Grouper};
+use peer::core::apply::group::{Group, GroupLimits, Grouper};
+use peer::core::apply::group_tables::GroupTable;
 use peer::core::filter::row_filter::RowFilter;
 use peer::core::format::encoder::Encoder;
 use peer::core::format::record::RecordSource;
 use peer::core::format::spec::RecordSpec;
 use peer::core::job::spec::Compression;
-use peer::core::row::change::Row;
-use peer::core::row::layout::RowLayout;
+use peer::core::row::layout::{Row, RowLayout};
 use peer::core::row::minimal_image::MinimalImages;
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
@@ -20,7 +20,7 @@ use peer::core::table::schema::{SchemaId, TableSchema};
 use peer::mysql::sink::rows::row_events::RowEvents;
 use peer::mysql::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
 use peer::mysql::source::binlog::offline::OfflineReader;
-use peer::mysql::source::binlog::reader::Scope;
+use peer::mysql::source::binlog::scope::Scope;
 use peer::wire::batch::{BatchEncoder, decode_batch, encode_batch};
 use peer::wire::compress::{Compressor, unpack};
 

@@ -1,12 +1,13 @@
 //! What the operations work on: transactions of updates in a table of ten columns, as items and as the packets of a binlog dump.
 
-use peer::core::row::change::{Change, Row};
-use peer::core::row::layout::RowLayout;
+use peer::core::row::change::Change;
+use peer::core::row::layout::{Row, RowLayout};
+use peer::core::sql::name::TableName;
+use peer::core::stream::binlog_position::BinlogPosition;
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
-use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::transaction_set::{SourceId, TransactionId};
-use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
+use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 
 /// Changes in each transaction.
 pub const ROWS: u64 = 50;

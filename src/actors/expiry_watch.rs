@@ -12,8 +12,8 @@ use tracing::warn;
 
 use crate::actors::handle::PeerHandle;
 use crate::core::ids::NodeId;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::expiry::login_end_ms;
 
 /// Interval at which the jobs are checked.

@@ -15,7 +15,6 @@ use crate::actors::access::exchange::SharedAccess;
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::drain::Drain;
 use crate::actors::job_table::table::JobTable;
-use crate::actors::peer::PeerArgs;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::ports::Ports;
 use crate::actors::requests::elections::Elections;
@@ -23,7 +22,7 @@ use crate::actors::requests::job_report::JobReports;
 use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::timelines::Timelines;
-use crate::actors::verify::runs::Verifications;
+use crate::actors::verify::verifications::Verifications;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
@@ -32,7 +31,8 @@ use crate::core::ids::{JobInstanceId, JobName, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Departure;
-use crate::gossip::membership::GOSSIP_COMPONENT;
+use crate::gossip::runner::GOSSIP_COMPONENT;
+use crate::store::database::Store;
 
 /// Timeout for asking the `tasks` actor whether it is idle. The answer is immediate unless the machine is overloaded.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -219,4 +219,13 @@ impl PeerHandle {
             _ => true,
         }
     }
+}
+
+pub(crate) struct PeerArgs {
+    pub me: PeerContext,
+    pub ports: Ports,
+    pub store: Arc<Store>,
+    pub jobs: JobTable,
+    pub access: SharedAccess,
+    pub supervisor: Supervisor,
 }

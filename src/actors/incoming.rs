@@ -16,8 +16,9 @@ use tracing::{debug, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::{check, health, privileged, remote_server, target_state};
+use crate::actors::requests::{check_request, health, privileged, remote_server, target_state};
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
+use crate::actors::verify::runs;
 use crate::core::access::provenance::Introducer;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::disposition::Disposition;
@@ -33,7 +34,8 @@ use crate::mysql::credentials;
 use crate::mysql::group_primaries::with_primaries;
 use crate::mysql::stages::prerequisites;
 use crate::mysql::stages::source_flow::SourceArgs;
-use crate::transport::endpoint::{IncomingStream, IncomingStreams};
+use crate::transport::accept::IncomingStream;
+use crate::transport::endpoint::IncomingStreams;
 use crate::transport::error::TransportError;
 use crate::transport::rate_limit::RateLimit;
 use crate::transport::stream::Stream;
@@ -263,7 +265,9 @@ async fn handle_request(
         }
         Request::PlanTables(spec) => Response::TablesPlanned(Json::new(prerequisites::plan_tables(&spec).await)),
         Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
-        Request::Check(question) => Response::Checked(Json::new(check::handle_check(own.me(), question.into_inner()).await)),
+        Request::Check(question) => {
+            Response::Checked(Json::new(check_request::handle_check(own.me(), question.into_inner()).await))
+        }
         Request::InspectTarget { job } => {
             let (record, spec) = privileged::known_job(own, &job).await?;
             Response::TargetSeen(Json::new(target_state::inspect_locally(&record, &spec).await?))
@@ -275,9 +279,9 @@ async fn handle_request(
             rows,
         } => {
             let (_, spec) = privileged::known_job(own, &job).await?;
-            own.verifications().digest_rows(own, &spec, &server, &table, &rows).await?
+            runs::digest_rows(own, &spec, &server, &table, &rows).await?
         }
-        Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await?,
+        Request::Verify { job, order } => runs::answer(own, &job, order.into_inner()).await?,
         Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen, sender, key).await?,
         Request::ShareRevocations(list) => own.access().handle_revocations(list.into_inner(), key).await,
         Request::OrderServer {

@@ -3,38 +3,22 @@
 //! Neither actor is restarted in place. If one of them fails, the peer exits and systemd starts it again. No state is lost,
 //! because all of it is on disk or on the targets.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tracing::warn;
 
-use crate::actors::access::exchange::SharedAccess;
 use crate::actors::drain::Drain;
-use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::table::JobTable;
-use crate::actors::peer_context::PeerContext;
+use crate::actors::handle::{PeerArgs, PeerHandle};
 use crate::actors::placement::placement_actor::{Placement, PlacementArgs, watch_changes};
 use crate::actors::placement_message::PlacementMsg;
-use crate::actors::ports::Ports;
 use crate::actors::requests::job_report::JobReports;
-use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::tasks::tasks_actor::Tasks;
 use crate::gossip::Departure;
-use crate::store::database::Store;
 
 /// How long all tasks together may take to finish their current commits and release their fences.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
-
-pub(crate) struct PeerArgs {
-    pub me: PeerContext,
-    pub ports: Ports,
-    pub store: Arc<Store>,
-    pub jobs: JobTable,
-    pub access: SharedAccess,
-    pub supervisor: Supervisor,
-}
 
 pub(crate) struct JobActors {
     tasks: ActorRef<TasksMsg>,

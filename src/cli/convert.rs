@@ -14,13 +14,14 @@ use tokio::net::TcpStream;
 
 use crate::cli::database_url::DatabaseUrl;
 use crate::cli::init::print_job;
+use crate::cli::input::read_file;
 use crate::cli::login;
-use crate::cli::run::read_file;
 use crate::cli::runtime::command_runtime;
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
-use crate::core::job::spec::{REDACTED, Secret, StartPoint};
-use crate::core::stream::position::BinlogPosition;
+use crate::core::job::database::{REDACTED, Secret};
+use crate::core::job::spec::StartPoint;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::dtle::{self, ImportedJob, REVERSE_SUFFIX};
 use crate::mysql::quote;

@@ -9,7 +9,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::secrets;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
-use crate::core::job::spec::{DatabaseSpec, TlsMode};
+use crate::core::job::database::{DatabaseSpec, TlsMode};
 
 const FORM: &str = "mysql://USER@HOST[:PORT][/SCHEMA]";
 

@@ -25,7 +25,7 @@ use crate::config::secrets::fingerprint;
 use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
 use crate::core::printable::one_line;
 use crate::core::redactable::redactable;
 use crate::mysql::election_table;

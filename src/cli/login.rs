@@ -18,7 +18,7 @@ use crate::commands::error::CommandError;
 use crate::config::secrets;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
+use crate::core::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
 use crate::mysql::authentication::Identity;
 use crate::mysql::error::Error;
 use crate::mysql::local_server::{listens_at, local_addresses};

@@ -11,6 +11,7 @@ mod create_accounts;
 mod database_url;
 pub(crate) mod elect;
 mod init;
+pub mod input;
 mod keygen;
 mod login;
 mod mirror;

@@ -2,8 +2,7 @@
 //!
 //! Called by `main`; reaches a peer through `client`. Data goes to stdout, and messages go to stderr.
 
-use std::io::{IsTerminal, Read};
-use std::path::Path;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -11,11 +10,12 @@ use clap::FromArgMatches;
 
 use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
+use crate::cli::input::read_file;
 use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::secret::{self, SecretLocation};
 use crate::cli::{completions, create_accounts, elect, snapshot, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::access::token::TokensView;
-use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText, read_job};
+use crate::commands::arguments::read_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::explain::ExplainView;
 use crate::commands::inspect::show::Show;
@@ -201,32 +201,6 @@ fn final_response(client: &Client, command: &mut Command) -> Result<(String, Com
             _ => return Ok((json, answer)),
         }
     }
-}
-
-/// Reads the job file. It reads up to one byte more than the size limit, so that an oversized file is detected locally and the
-/// error can name the file.
-pub(super) fn read_file(job: &mut JobText) -> Result<(), CommandError> {
-    let refuse = |found: &str| {
-        CommandError::local(
-            &format!("file `{}`", job.from),
-            found,
-            "a readable job file of at most 256 KiB",
-            "check the path: peer submit FILE",
-        )
-    };
-    let mut bytes = Vec::new();
-    let limit = JOB_TEXT_BYTES_MAX as u64 + 1;
-    let read = if job.from == "-" {
-        std::io::stdin().lock().take(limit).read_to_end(&mut bytes)
-    } else {
-        std::fs::File::open(Path::new(&job.from)).and_then(|file| file.take(limit).read_to_end(&mut bytes))
-    };
-    read.map_err(|error| refuse(&error.to_string()))?;
-    if bytes.len() > JOB_TEXT_BYTES_MAX {
-        return Err(refuse(&format!("more than {JOB_TEXT_BYTES_MAX} bytes")));
-    }
-    job.text = String::from_utf8(bytes).map_err(|error| refuse(&error.to_string()))?;
-    Ok(())
 }
 
 /// Asks for confirmation on the terminal before a destructive command, unless `--yes` was given.

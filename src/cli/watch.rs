@@ -215,7 +215,7 @@ fn success_message(view: &StatusView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::inspect::headline::tests::error;
+    use crate::commands::inspect::status::headline::tests::error;
     use crate::core::health::summary::Desired;
 
     fn submitted() -> SubmitView {

@@ -20,7 +20,7 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 use crate::core::label::{LABEL_FORM, Label};
 use crate::core::size::parse_time;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::dtle;
 
 /// Maximum size of a job's text. A guess: 256 KiB fits about 5,000 tables, and the job table keeps the text in memory.

@@ -6,8 +6,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::actors::job_table::writer::JobTableError;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::ids::JobName;
+use crate::core::job::operations::OperationError;
 use crate::core::nearest_name::nearest;
 use crate::core::redactable::{Audience, redactable, rendered};
 
@@ -171,6 +174,35 @@ impl CommandError {
     /// Creates the error for a local failure, such as an unreadable file or terminal.
     pub fn local(what: &str, found: &str, expected: &str, fix: &str) -> Self {
         Self::failed(Fault::new(ErrorCode::LocalFailure, what, found, expected, fix))
+    }
+}
+
+pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
+    match error {
+        JobTableError::Refused(OperationError::Absent) => CommandError::unknown_job(&name.0),
+        JobTableError::Refused(error @ OperationError::Undecided { .. }) => CommandError::exists(Fault::new(
+            ErrorCode::ConcurrentJobVersions,
+            format!("job {name}"),
+            error.to_string(),
+            "a single version, or versions that differ only in `link` and `apply`",
+            format!("see `peer status {name}`, then submit the correct version with `peer submit --update`"),
+        )),
+        JobTableError::Refused(OperationError::Version(error)) => CommandError::exists(Fault::new(
+            ErrorCode::VersionNotRevertible,
+            format!("job {name}"),
+            error.to_string(),
+            "a version number that identifies exactly one version still kept in the job's history",
+            format!("see `peer history {name}`, or submit the job file that you want with `peer submit --update`"),
+        )),
+        JobTableError::Refused(error) => CommandError::exists(Fault::new(
+            ErrorCode::JobVersionChanged,
+            format!("job {name}"),
+            error.to_string(),
+            "no concurrent change to the job",
+            format!("check `peer status {name}`, and repeat the command if it is still needed"),
+        )),
+        JobTableError::Store(error) => CommandError::new(CommandErrorKind::NotReady, error.fault()),
+        JobTableError::Busy => CommandError::not_ready("job table", "too many changes are waiting for the disk"),
     }
 }
 

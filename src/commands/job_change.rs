@@ -7,16 +7,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::writer::{JobTableChange, JobTableError};
+use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::ResponseText;
-use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::error::{CommandError, table_error};
 use crate::commands::target::TargetView;
 use crate::core::cutover::state::{Cutover, CutoverPhase, switch_refused};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 use crate::core::health::summary::Desired;
 use crate::core::ids::JobName;
-use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::Task;
 use crate::core::member::require_link;
@@ -105,35 +102,6 @@ pub async fn change_job(
         changed,
         target: None,
     })
-}
-
-pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
-    match error {
-        JobTableError::Refused(OperationError::Absent) => CommandError::unknown_job(&name.0),
-        JobTableError::Refused(error @ OperationError::Undecided { .. }) => CommandError::exists(Fault::new(
-            ErrorCode::ConcurrentJobVersions,
-            format!("job {name}"),
-            error.to_string(),
-            "a single version, or versions that differ only in `link` and `apply`",
-            format!("see `peer status {name}`, then submit the correct version with `peer submit --update`"),
-        )),
-        JobTableError::Refused(OperationError::Version(error)) => CommandError::exists(Fault::new(
-            ErrorCode::VersionNotRevertible,
-            format!("job {name}"),
-            error.to_string(),
-            "a version number that identifies exactly one version still kept in the job's history",
-            format!("see `peer history {name}`, or submit the job file that you want with `peer submit --update`"),
-        )),
-        JobTableError::Refused(error) => CommandError::exists(Fault::new(
-            ErrorCode::JobVersionChanged,
-            format!("job {name}"),
-            error.to_string(),
-            "no concurrent change to the job",
-            format!("check `peer status {name}`, and repeat the command if it is still needed"),
-        )),
-        JobTableError::Store(error) => CommandError::new(CommandErrorKind::NotReady, error.fault()),
-        JobTableError::Busy => CommandError::not_ready("job table", "too many changes are waiting for the disk"),
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,15 +6,17 @@ use crate::actors::requests::check::server_certificate;
 use crate::actors::requests::job_overlap::{share_target, writers_of_cluster};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::error::CommandError;
-use crate::commands::known_databases::jobs_of;
 use crate::core::access::role::Role;
 use crate::core::check::finding::{Check, Finding};
 use crate::core::check::overlap::{self, JobTableInfo};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::ids::JobName;
+use crate::core::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
 use crate::core::job::job_file::JobFile;
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, REDACTED, Secret, SinkSpec, Task, TlsMode, address};
-use crate::core::scope::selection::{TablePattern, choose_one, rules_of};
+use crate::core::job::spec::{ExistingTable, JobSpec, SinkSpec, Task};
+use crate::core::scope::pattern::TablePattern;
+use crate::core::scope::selection::{choose_one, rules_of};
 
 /// Replaces redacted passwords by those of the existing job.
 ///
@@ -189,4 +191,16 @@ fn merge_rules(spec: &mut JobSpec, shared: &[TablePattern]) {
     if rules.iter().any(|rule| rule.merge) {
         (spec.tables, spec.selection.rules) = (Vec::new(), rules);
     }
+}
+
+/// Returns the jobs that the caller has access to, starting with `first`.
+pub(super) fn jobs_of(peer: &PeerHandle, first: &JobName) -> Vec<JobSpec> {
+    let table = peer.jobs().view();
+    let living = table.visible_to(peer.caller());
+    let specs = living.flat_map(|record| record.spec.values());
+    let mut known: Vec<JobSpec> = specs
+        .filter_map(|entry| serde_json::from_value(entry.spec.clone()).ok())
+        .collect();
+    known.sort_by_key(|spec| spec.name != *first);
+    known
 }

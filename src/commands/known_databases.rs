@@ -17,7 +17,7 @@ use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::job_import;
+use crate::commands::job_import::{self, jobs_of};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::access::row_ownership::ExistingRows;
@@ -26,8 +26,11 @@ use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable, tar
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
-use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
+use crate::core::job::database::{DatabaseSpec, Secret};
+use crate::core::job::spec::{ExistingTable, JobSpec, SinkSpec};
+use crate::core::scope::pattern::NamePattern;
+use crate::core::scope::rule::TableRule;
+use crate::core::scope::selection::rules_of;
 
 /// Parses and completes the jobs in `text`, and checks that the caller may use them and their databases.
 /// `is_change` is true if the job will be run rather than only inspected.
@@ -66,18 +69,6 @@ pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool
         check_tables(peer, &spec).await?;
     }
     Ok(spec)
-}
-
-/// Returns the jobs that the caller has access to, starting with `first`.
-pub(super) fn jobs_of(peer: &PeerHandle, first: &JobName) -> Vec<JobSpec> {
-    let table = peer.jobs().view();
-    let living = table.visible_to(peer.caller());
-    let specs = living.flat_map(|record| record.spec.values());
-    let mut known: Vec<JobSpec> = specs
-        .filter_map(|entry| serde_json::from_value(entry.spec.clone()).ok())
-        .collect();
-    known.sort_by_key(|spec| spec.name != *first);
-    known
 }
 
 /// Finds the first job in `known` with the same source and target, and returns `spec` with that job's database settings.

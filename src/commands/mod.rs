@@ -33,7 +33,7 @@ use serde::de::DeserializeOwned;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::request_work;
-use crate::actors::requests::check::CHECK_TIMEOUT;
+use crate::actors::requests::check_request::CHECK_TIMEOUT;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, bad_token};
 use crate::commands::error::{CommandError, CommandErrorKind};

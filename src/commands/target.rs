@@ -6,8 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::actors::requests::target_commands::TargetCommandError;
-use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::job_change::table_error;
+use crate::commands::error::{CommandError, CommandErrorKind, table_error};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;

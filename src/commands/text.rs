@@ -8,6 +8,9 @@ use std::fmt::Write;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 
+use crate::core::job::task_report::TaskReport;
+use crate::core::member::{Member, with_names};
+
 /// Default output width, which fits every terminal.
 pub(crate) const WIDTH_DEFAULT: u16 = 80;
 pub(crate) const LABEL_WIDTH: usize = 10;
@@ -127,6 +130,18 @@ fn scaled(number: f64, base: f64, units: &[&str]) -> String {
     } else {
         format!("{number:.0}{unit}")
     }
+}
+
+/// Replaces the peer ids in the report's messages with peer names.
+pub(crate) fn with_peer_names(mut report: TaskReport, roster: &[Member]) -> TaskReport {
+    let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
+    for error in report.errors.iter_mut().chain(retries) {
+        error.edit_text(|text| with_names(roster, text));
+    }
+    if let Some(reason) = report.sink.as_mut().and_then(|sink| sink.reason.as_mut()) {
+        *reason = reason.map(|text| with_names(roster, text));
+    }
+    report
 }
 
 #[cfg(test)]

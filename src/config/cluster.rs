@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::config::access::{AccessConfig, SOCKET_NAME};
 use crate::config::cluster_rules as rules;
-use crate::config::document::{Located, Section, parse};
-use crate::config::fault_list::{CLUSTER, FaultList};
+use crate::config::document::{Section, parse};
+use crate::config::fault_list::{CLUSTER, FaultList, Located};
 use crate::config::flags::{Override, Overrides};
 use crate::config::link_limits::LinkLimits;
 use crate::config::receivers::{ReceiverConfig, receivers};

@@ -8,11 +8,8 @@ use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 
-use crate::config::fault_list::{Codes, FaultList};
+use crate::config::fault_list::{Codes, FaultList, Located, Node};
 use crate::core::size::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
-
-/// The node of the tree that the toml crate parses.
-pub(crate) type Node<'a> = toml::Spanned<DeValue<'a>>;
 
 /// Parses TOML text. Syntax errors are recorded as faults, and the part that could be parsed is still returned.
 pub(crate) fn parse<'a>(text: &'a str, codes: Codes) -> (DeTable<'a>, FaultList) {
@@ -23,26 +20,6 @@ pub(crate) fn parse<'a>(text: &'a str, codes: Codes) -> (DeTable<'a>, FaultList)
         faults.syntax(at, error.message());
     }
     (table.into_inner(), faults)
-}
-
-/// A value with its key and its position in the file.
-#[derive(Clone, Debug)]
-pub(crate) struct Located<T> {
-    pub value: T,
-    /// Full key, `source.port`.
-    pub key: String,
-    /// Byte offset in the text.
-    pub at: usize,
-}
-
-impl<T> Located<T> {
-    pub(crate) fn location(&self) -> Located<()> {
-        Located {
-            value: (),
-            key: self.key.clone(),
-            at: self.at,
-        }
-    }
 }
 
 /// Returns the value that `choices` maps `word` to.

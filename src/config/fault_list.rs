@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use tokio_util::sync::CancellationToken;
+use toml::de::DeValue;
 
-use crate::config::document::{Located, Node};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
@@ -217,6 +217,29 @@ impl FaultList {
         let line = self.lines.partition_point(|start| *start <= at).max(1);
         let before = self.text.get(self.lines[line - 1]..at).unwrap_or_default();
         (line, before.chars().count() + 1)
+    }
+}
+
+/// The node of the tree that the toml crate parses.
+pub(crate) type Node<'a> = toml::Spanned<DeValue<'a>>;
+
+/// A value with its key and its position in the file.
+#[derive(Clone, Debug)]
+pub(crate) struct Located<T> {
+    pub value: T,
+    /// Full key, `source.port`.
+    pub key: String,
+    /// Byte offset in the text.
+    pub at: usize,
+}
+
+impl<T> Located<T> {
+    pub(crate) fn location(&self) -> Located<()> {
+        Located {
+            value: (),
+            key: self.key.clone(),
+            at: self.at,
+        }
     }
 }
 

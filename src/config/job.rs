@@ -10,17 +10,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::document::{Section, parse};
 use crate::config::fault_list::{FaultList, JOB};
+use crate::config::identifier::check_identifier;
 use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
 use crate::config::job_placement::{constraints, preferences};
-use crate::config::job_tables::{self, check_identifier};
-use crate::config::{job_ddl, job_kafka, job_policy, job_verify};
+use crate::config::{job_ddl, job_kafka, job_policy, job_tables, job_verify};
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
+use crate::core::job::database::{DatabaseSpec, address as address_text};
 use crate::core::job::pair;
 use crate::core::job::spec::{
-    ApplySpec, Compression, ConnectionLimit, CopySpec, DatabaseSpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec,
-    SinkTaskSpec, SourceSpec, StartPoint, ThreadLimit, address as address_text,
+    ApplySpec, Compression, ConnectionLimit, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec,
+    SourceSpec, StartPoint, ThreadLimit,
 };
 use crate::core::placement::reach;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;

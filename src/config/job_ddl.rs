@@ -6,8 +6,8 @@
 use itertools::Itertools;
 use strum::VariantArray;
 
-use crate::config::document::{Located, Section, lookup_choice};
-use crate::config::fault_list::FaultList;
+use crate::config::document::{Section, lookup_choice};
+use crate::config::fault_list::{FaultList, Located};
 use crate::core::ddl::policy::{DdlAction, DdlPolicy};
 use crate::core::stream::schema_change::DdlKind;
 

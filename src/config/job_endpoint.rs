@@ -7,9 +7,9 @@ use toml::de::DeValue;
 use crate::config::document::{Section, lookup_choice};
 use crate::config::fault_list::FaultList;
 use crate::config::secrets;
-use crate::core::job::database_group::GROUP_PREFIX;
-use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint, TlsMode};
-use crate::core::stream::position::BinlogPosition;
+use crate::core::job::database::{DatabaseSpec, GROUP_PREFIX, Secret, TlsMode};
+use crate::core::job::spec::StartPoint;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::wall_time;
 

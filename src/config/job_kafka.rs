@@ -7,8 +7,9 @@ use crate::config::fault_list::FaultList;
 use crate::config::job_endpoint::{CA_EXAMPLE, PEM_BEGIN, address_list, ca_fix, named_secret, password};
 use crate::config::job_format::{self, record_spec};
 use crate::config::job_placement::{constraints, preferences};
+use crate::core::job::database::{DatabaseSpec, TlsMode};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
-use crate::core::job::spec::{DatabaseSpec, SinkSpec, SinkTaskSpec, TlsMode};
+use crate::core::job::spec::{SinkSpec, SinkTaskSpec};
 use crate::core::size::{TIME_FORM, parse_time_ms};
 
 const KEYS: [&str; 17] = [

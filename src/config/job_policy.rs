@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::config::document::{Located, Section};
-use crate::config::fault_list::FaultList;
+use crate::config::document::Section;
+use crate::config::fault_list::{FaultList, Located};
 use crate::core::job::failure::MOVES_MAX;
 use crate::core::job::job_file::format_ms;
 use crate::core::job::policy::{ReschedulePolicy, RestartPolicy};

@@ -8,22 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use strum::VariantArray;
 
-use crate::config::document::{Located, Section};
-use crate::config::fault_list::FaultList;
+use crate::config::document::Section;
+use crate::config::fault_list::{FaultList, Located};
+use crate::config::identifier::check_identifier;
 use crate::config::job_transforms::transforms;
 use crate::core::filter::parse::parse;
 use crate::core::filter::row_filter::FILTER_BYTES_MAX;
+use crate::core::scope::pattern::{NamePattern, Renaming, TablePattern};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::{
-    NAME_PATTERNS_MAX, NamePattern, Renaming, Selection, TablePattern, TableRule, too_many_patterns,
-};
+use crate::core::scope::rule::TableRule;
+use crate::core::scope::selection::{NAME_PATTERNS_MAX, Selection, too_many_patterns};
+use crate::core::sql::name::TableName;
 use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::mapping::RowKind;
-use crate::core::table::schema::TableName;
-
-const IDENTIFIER_CHARS_MAX: usize = 64;
-
-const NAME_FORM: &str = "a MySQL name of 1 to 64 characters, not ending in a space";
 
 /// Reads which tables the job replicates. The default is every table of the source.
 pub(crate) fn table_selection(
@@ -333,17 +330,4 @@ fn refuse_reserved<T>(place: &Located<T>, schema: &str, meta_schema: &str, fault
         let expected = "a user schema; system schemas and peer's own schemas are never replicated";
         faults.value(place, &format!("`{schema}`"), expected, "schema = \"shop\"");
     }
-}
-
-/// Returns whether a name is a valid MySQL identifier, and reports a fault if it is not.
-pub(crate) fn check_identifier(found: &Located<String>, fix: &str, faults: &mut FaultList) -> bool {
-    let text = &found.value;
-    let is_valid = !text.is_empty()
-        && text.chars().count() <= IDENTIFIER_CHARS_MAX
-        && !text.ends_with(' ')
-        && text.chars().all(|c| c != '\0' && u32::from(c) <= 0xffff);
-    if !is_valid {
-        faults.value(found, &format!("`{}`", text.escape_debug()), NAME_FORM, fix);
-    }
-    is_valid
 }

@@ -4,8 +4,9 @@ use super::*;
 use crate::config::fault_list::tests::lines;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlAction;
+use crate::core::job::database::{Secret, TlsMode};
 use crate::core::job::job_file::JobFile;
-use crate::core::job::spec::{ExistingTable, Secret, StartPoint, TlsMode};
+use crate::core::job::spec::{ExistingTable, StartPoint};
 use crate::core::stream::schema_change::DdlKind;
 
 const SMALL: &str = r#"

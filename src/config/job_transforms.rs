@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::document::{Located, Section};
-use crate::config::fault_list::FaultList;
-use crate::config::job_tables::check_identifier;
+use crate::config::document::Section;
+use crate::config::fault_list::{FaultList, Located};
+use crate::config::identifier::check_identifier;
 use crate::config::secrets::{NAME_FORM, is_name};
 use crate::core::table::transform::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
 

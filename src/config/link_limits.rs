@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::document::{Located, Section};
-use crate::config::fault_list::FaultList;
+use crate::config::document::Section;
+use crate::config::fault_list::{FaultList, Located};
 use crate::core::label::{LABEL_FORM, is_label};
 use crate::core::link::congestion::Congestion;
 use crate::core::size::{RATE_FORM, parse_rate};

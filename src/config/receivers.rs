@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use url::{Position, Url};
 
-use crate::config::document::{Located, Section};
-use crate::config::fault_list::FaultList;
+use crate::config::document::Section;
+use crate::config::fault_list::{FaultList, Located};
 use crate::core::alert::delivery::AlertFilter;
 use crate::core::alert::notification::{NOTIFICATION_FIELDS, fill_template};
 use crate::core::alert::rule::AlertRule;

@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::REDACTED;
+use crate::core::job::database::REDACTED;
 use crate::core::nearest_name::nearest;
 use crate::core::object_entries::read_entries;
 use crate::dtle::conversion::Conversion;

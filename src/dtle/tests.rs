@@ -6,7 +6,7 @@ use crate::core::apply::conflict::OnConflict;
 use crate::core::job::job_file::JobFile;
 use crate::core::job::pair;
 use crate::core::scope::selection::choose_one;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 
 /// The dialect of DTLE 4.22.11 and later. `OPTIONS` is at line 7.
 const NEWER: &str = r#"job "Orders" {

@@ -13,14 +13,16 @@ use crate::core::job::operations::{self, Actor};
 use crate::core::job::record::HoldKind;
 use crate::core::label::Label;
 use crate::core::record_admission::admit;
-use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::change::TableChange;
 use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::intent::ChangeIntent;
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
+use crate::core::schema::session::DdlSession;
 use crate::core::schema::translate::for_target;
 use crate::core::schema::{StatementContext, TableDefinition};
-use crate::core::stream::schema_change::DdlSession;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 
 /// Parses the input as a statement and as a row filter, with varying SQL modes and character sets, because these change how
 /// quotes and escapes are parsed.

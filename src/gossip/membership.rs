@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,21 +20,20 @@ use crate::core::ids::{Generation, JobName, NodeId};
 use crate::core::job::spec::Task;
 use crate::core::member::Member;
 use crate::gossip::error::GossipError;
-use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers, Profile};
+use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers};
 use crate::gossip::lateness::{self, LateTicks};
+use crate::gossip::local_member::{LocalFacts, MembershipConfig};
 use crate::gossip::runner::{GossipRunner, Published};
 use crate::gossip::seeds;
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::PeerFacts;
-use crate::transport::endpoint::{Endpoint, IncomingStream};
+use crate::transport::accept::IncomingStream;
+use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
 
 /// Interval between gossip rounds. A shorter interval detects failures sooner (after 6 rounds), but sends more packets (3
 /// exchanges per round).
 pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The name of gossip in `/v1/ready` and in metrics.
-pub(crate) const GOSSIP_COMPONENT: &str = "gossip";
 
 /// How long to wait for a leave announcement to spread. This covers two gossip rounds, in which the announcement reaches six
 /// peers directly, and they pass it on to the rest.
@@ -43,23 +41,6 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for the gossip tasks to stop at shutdown. They all stop when cancelled, so a timeout indicates a bug.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// This peer's gossip settings and seeds. The id and address come from the endpoint, because a peer publishes only under the id
-/// in its certificate.
-#[derive(Clone, Debug)]
-pub struct MembershipConfig {
-    /// A number that increases each time this peer starts.
-    pub generation: Generation,
-    /// The published facts that do not change while this peer runs.
-    pub profile: Profile,
-    pub capacity: u32,
-    /// `host:port` of the peers to contact. This peer's own address and unresolvable names are harmless.
-    pub seeds: Vec<String>,
-    /// Peers with a different cluster name are rejected. This guards against misconfiguration; the name is not a secret.
-    pub cluster_name: String,
-    /// Usually [`GOSSIP_INTERVAL`].
-    pub interval: Duration,
-}
 
 /// The running membership. Dropping the last clone stops it without announcing a leave.
 #[derive(Clone)]
@@ -79,14 +60,6 @@ struct Shared {
     cancel: CancellationToken,
     ended: CancellationToken,
     tasks: TaskTracker,
-}
-
-/// The facts that this peer publishes. They outlive a restart of the library.
-#[derive(Debug, Default)]
-pub(super) struct LocalFacts {
-    pairs: Mutex<BTreeMap<String, String>>,
-    /// Wakes the task that passes the facts to the gossip library.
-    pub(super) changed: Notify,
 }
 
 impl Membership {
@@ -259,37 +232,6 @@ impl Membership {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.cancel.cancel();
-    }
-}
-
-impl LocalFacts {
-    pub(super) fn set(&self, fact: &Fact) -> Result<(), GossipError> {
-        let (key, value) = fact.encode();
-        self.edit(|pairs| {
-            pairs.insert(key, value);
-        })
-    }
-
-    /// Applies `change` to the facts, unless the result would exceed the gossip limits.
-    fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), GossipError> {
-        let mut pairs = self.pairs.lock();
-        let mut edited = pairs.clone();
-        change(&mut edited);
-        if edited == *pairs {
-            return Ok(());
-        }
-        for (key, value) in &edited {
-            keys::check(key, value)?;
-        }
-        keys::check_total(&edited)?;
-        *pairs = edited;
-        drop(pairs);
-        self.changed.notify_one();
-        Ok(())
-    }
-
-    pub(super) fn pairs(&self) -> BTreeMap<String, String> {
-        self.pairs.lock().clone()
     }
 }
 

@@ -19,12 +19,15 @@ use crate::core::ids::NodeId;
 use crate::core::link::silence::LinkSilence;
 use crate::core::member::Member;
 use crate::gossip::keys::Fact;
-use crate::gossip::membership::{GOSSIP_COMPONENT, LocalFacts, MembershipConfig};
+use crate::gossip::local_member::{LocalFacts, MembershipConfig};
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
 use crate::telemetry::metrics::COMPONENT_FAILURES;
 use crate::timer::ticker;
 use crate::transport::endpoint::Endpoint;
+
+/// The name of gossip in `/v1/ready` and in metrics.
+pub(crate) const GOSSIP_COMPONENT: &str = "gossip";
 
 /// The threshold of the library's phi accrual failure detector, above which a peer is declared dead. `view` additionally requires
 /// a minimum time of silence.

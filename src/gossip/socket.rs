@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::core::ids::NodeId;
-use crate::transport::endpoint::{Endpoint, IncomingStream};
+use crate::transport::accept::IncomingStream;
+use crate::transport::endpoint::Endpoint;
 use crate::transport::stream::{FrameReceiver, Stream};
 use crate::wire::message::{GossipPacket, StreamKind};
 

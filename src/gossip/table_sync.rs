@@ -19,7 +19,8 @@ use tokio::time::timeout;
 
 use crate::core::ids::{JobName, NodeId};
 use crate::gossip::error::GossipError;
-use crate::transport::endpoint::{Endpoint, IncomingStream};
+use crate::transport::accept::IncomingStream;
+use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
 use crate::transport::stream::Stream;
 use crate::wire::message::{StreamKind, TableSync};

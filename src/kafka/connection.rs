@@ -5,8 +5,8 @@
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
+use crate::core::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use crate::core::job::kafka_sink::{KafkaSink, SaslMechanism};
-use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode, address};
 use crate::core::stable_hash::hex256;
 use crate::kafka::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
 use crate::kafka::client::producer::ProducerSettings;

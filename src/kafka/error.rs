@@ -12,7 +12,7 @@ use crate::core::kafka::fence::FenceRefusal;
 use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::CorruptMeta;
 use crate::core::size::format_time;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
 use crate::mysql;

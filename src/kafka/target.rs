@@ -154,7 +154,7 @@ const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(2);
 /// Returns a topic that the job has written to and that no longer exists.
 async fn deleted_topic(sink: &KafkaSink) -> Result<Option<String>, KafkaError> {
     let client = connect(sink).await?;
-    let mut written: Vec<_> = super::meta_topic::read(&client, sink)
+    let mut written: Vec<_> = crate::kafka::meta_topic::read(&client, sink)
         .await?
         .partitions()
         .into_keys()

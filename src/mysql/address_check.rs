@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::redactable::Redactable;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

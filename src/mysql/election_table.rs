@@ -5,7 +5,7 @@
 //! written only when the token changes; otherwise renewals would have to wait for those programs.
 
 use crate::core::election::queue::{CandidateStep, ElectionQueue};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

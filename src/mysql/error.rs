@@ -18,7 +18,7 @@ use crate::core::ids::Epoch;
 use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::flow::error::{DatabaseFailure, FlowError};
 
 #[derive(Clone, Debug, Error)]

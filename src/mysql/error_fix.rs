@@ -9,7 +9,7 @@ use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::fan_in::ORIGIN_FIX;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::{quote, server_message};
 

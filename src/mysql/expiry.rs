@@ -2,7 +2,7 @@
 
 use data_encoding::HEXLOWER;
 
-use crate::core::job::spec::{DatabaseSpec, TlsMode};
+use crate::core::job::database::{DatabaseSpec, TlsMode};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 

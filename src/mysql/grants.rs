@@ -9,8 +9,8 @@ use itertools::Itertools;
 
 use crate::core::check::grants::schema_pattern;
 use crate::core::cutover::privileges::{AccountPrivileges, GLOBAL};
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::{Escapes, spanned, tokens};
-use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;

@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 
 use tokio::sync::watch;
 
+use crate::core::job::database::DatabaseSpec;
 use crate::core::job::database_group::DatabaseGroup;
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::JobSpec;
 use crate::mysql::error::Error;
 
 /// Host and port of each group's primary, by group name.

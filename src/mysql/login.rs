@@ -18,7 +18,7 @@ use crate::config::secrets::read_ca;
 use crate::config::server_trust::TrustedCa;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
 use crate::core::stable_hash::hex256;
 use crate::mysql::authentication::{Authentication, Identity};
 use crate::mysql::credentials::{Credentials, secret_error};

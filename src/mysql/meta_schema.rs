@@ -4,8 +4,8 @@
 //! other jobs write.
 
 use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::sql::name::TableName;
 use crate::core::stream::origin::MARKER_TABLE;
-use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -4,9 +4,9 @@
 
 use data_encoding::HEXLOWER;
 
-use crate::core::row::value::{DateTimeValue, TimeValue};
+use crate::core::row::temporal::{DateTimeValue, TimeValue};
+use crate::core::sql::name::TableName;
 pub(crate) use crate::core::sql::name::quoted as identifier;
-use crate::core::table::schema::TableName;
 
 /// `` `schema`.`table` ``.
 pub(crate) fn table(name: &TableName) -> String {

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::redactable::Redactable;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::uuid_of;
@@ -627,7 +627,7 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
 mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
-    use crate::core::job::spec::{Secret, TlsMode};
+    use crate::core::job::database::{Secret, TlsMode};
 
     fn spec(port: u16) -> DatabaseSpec {
         DatabaseSpec {

@@ -1,7 +1,7 @@
 //! Queries a server for the storage engine of a table. The job's stored definition cannot be used, because it may describe
 //! the target's InnoDB table.
 
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -2,7 +2,8 @@
 //!
 //! A suggestion must therefore not break applications or later suggestions. `peer` never runs these statements itself.
 
-use crate::core::table::schema::{Column, TableName};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::Column;
 use crate::mysql::quote;
 
 const NAME_CHARS_MAX: usize = 64;

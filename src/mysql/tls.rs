@@ -13,7 +13,7 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-use crate::core::job::spec::{DatabaseSpec, TlsMode};
+use crate::core::job::database::{DatabaseSpec, TlsMode};
 use crate::mysql::error::Error;
 use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
 

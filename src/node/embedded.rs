@@ -49,7 +49,7 @@ impl EmbeddedPeer {
         let unusable =
             |error: String| CommandError::local("temporary directory", &error, "", "set TMPDIR to a writable directory");
         if std::env::var_os("PEER_LOG").is_some() {
-            super::start_log(LogFormat::Text)?;
+            crate::node::start_log(LogFormat::Text)?;
         }
         drop(disable_core_dumps());
         let folder = tempfile::Builder::new()
@@ -122,7 +122,7 @@ impl EmbeddedPeer {
             copy_run: Some(rand::random()),
             ..VerifyRequest::default()
         };
-        let task = tokio::spawn(async move { peer.verifications().complete(&peer, &job, request).await });
+        let task = tokio::spawn(async move { runs::complete(&peer, &job, request).await });
         let task = AbortOnDropHandle::new(task);
         async move { task.await.expect("the comparison does not panic") }
     }

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::{fs, io};
 
-use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, TableDefinition, WriteTransaction};
+use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
 use crate::store::error::StoreError;
-use crate::store::identity;
+use crate::store::identity::{self, NUMBERS, TEXTS};
 
 pub const FILE_NAME: &str = "peer.redb";
 
@@ -29,12 +29,6 @@ const FORMAT_KEY: &str = "format_version";
 
 /// Size of redb's page cache. Thousands of job records take only a few MiB, whereas redb's default is 1 GiB.
 const CACHE_BYTES: usize = 16 << 20;
-
-/// Numeric values: `format_version`, `generation`, and `draining` (0 or 1).
-pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");
-/// Text values: `node_id`, `cluster_id`, `known_peers` (space-separated addresses), and the JSON documents `tokens` and
-/// `revocations`.
-pub(super) const TEXTS: TableDefinition<'static, &str, &str> = TableDefinition::new("texts");
 
 /// A handle to the open store. Clones share it, and the file lock is released when the last clone is dropped.
 #[derive(Clone)]

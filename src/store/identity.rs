@@ -2,10 +2,16 @@
 //!
 //! Used by `database` inside its transactions. A peer that loses its store restarts with a new identity.
 
-use redb::{ReadTransaction, ReadableTable, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
-use crate::store::database::{NUMBERS, TEXTS};
+
+/// Numeric values: `format_version`, `generation`, and `draining` (0 or 1).
+pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");
+
+/// Text values: `node_id`, `cluster_id`, `known_peers` (space-separated addresses), and the JSON documents `tokens` and
+/// `revocations`.
+pub(super) const TEXTS: TableDefinition<'static, &str, &str> = TableDefinition::new("texts");
 
 /// Increments the generation, which is 1 at the first start, and returns it with the node id. `new_id` creates the id if there is
 /// none.

@@ -19,7 +19,6 @@ use tracing::warn;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
-use crate::transport::endpoint::IncomingStream;
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
@@ -27,7 +26,7 @@ use crate::transport::links::{LinkOrigin, Links};
 use crate::transport::stream::Stream;
 use crate::transport::tcp::is_accepted_tunnel;
 use crate::transport::tls::peer_of;
-use crate::wire::message::{Hello, HelloResponse};
+use crate::wire::message::{Hello, HelloResponse, StreamKind};
 
 /// Maximum accepted streams waiting in the queue. Large enough for every peer of a large cluster to open a stream at the same
 /// time.
@@ -275,6 +274,17 @@ impl Refusals {
             }
         }
     }
+}
+
+/// A stream that another peer opened and that was accepted.
+#[derive(Debug)]
+pub struct IncomingStream {
+    /// The other peer's node ID, from its certificate.
+    pub peer: NodeId,
+    pub addr: SocketAddr,
+    pub kind: StreamKind,
+    /// The stream, after the hello.
+    pub stream: Stream,
 }
 
 #[cfg(test)]

@@ -17,11 +17,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
 use crate::core::link::congestion::Congestion;
 use crate::core::link::path::LinkPath;
-use crate::transport::accept::{Acceptor, AcceptorHandle, WAITING_MAX};
+use crate::transport::accept::{Acceptor, AcceptorHandle, IncomingStream, WAITING_MAX};
+use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::hello::{LocalIdentity, greet};
 use crate::transport::key::{ClusterKey, KeyError};
@@ -31,7 +31,7 @@ use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tcp::{RoutingSocket, TunnelDialer, TunnelListener};
 use crate::transport::verifier::SERVER_NAME;
-use crate::wire::message::{self, Request, Response, StreamKind};
+use crate::wire::message::{Request, Response, StreamKind};
 
 /// Overall timeout for opening a stream. It is shorter than any timeout in the layers above.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,55 +44,10 @@ const REUSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the other peers to be notified.
 const SHUT_DOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Default of `limits.memory`.
-const MEMORY_BYTES: u64 = 64 << 20;
-
 /// QUIC application code for a clean close.
 const LEAVING: VarInt = VarInt::from_u32(0);
 
 const _: () = assert!(REUSED_TIMEOUT.as_millis() * 2 < OPEN_TIMEOUT.as_millis());
-
-#[derive(Clone, Debug)]
-pub struct EndpointConfig {
-    /// Address to bind, for both UDP and TCP. Port 0 selects a free port.
-    pub listen: SocketAddr,
-    /// The address at which other peers reach this one, if it differs from `listen`.
-    pub advertise: Option<SocketAddr>,
-    pub node_id: NodeId,
-    pub key: ClusterKey,
-    /// The cluster's name. Peers with a different cluster name are refused.
-    pub cluster_name: String,
-    /// The wire version to use. It differs from [`message::WIRE_VERSION`] only in tests.
-    pub wire_version: u32,
-    /// Initial congestion control of a connection, used until [`Stream::set_congestion`] selects the algorithm configured for the
-    /// link.
-    pub congestion: Congestion,
-    /// Rate of the fastest link in bytes per second; 0 if unknown.
-    pub link_rate: u64,
-    /// The value of `limits.memory`. The QUIC windows are fractions of it.
-    pub memory_bytes: u64,
-    /// The revoked peers at startup, which are refused from the first packet on.
-    pub revoked: RevocationList,
-}
-
-impl EndpointConfig {
-    /// Returns a configuration that uses this build's wire version and advertises the listen address.
-    pub fn new(listen: SocketAddr, node_id: NodeId, key: ClusterKey, cluster_name: impl Into<String>) -> Self {
-        let cluster_name = cluster_name.into();
-        Self {
-            listen,
-            advertise: None,
-            node_id,
-            key,
-            cluster_name,
-            wire_version: message::WIRE_VERSION,
-            congestion: Congestion::default(),
-            link_rate: 0,
-            memory_bytes: MEMORY_BYTES,
-            revoked: RevocationList::default(),
-        }
-    }
-}
 
 /// This peer's end of all connections, shared by its clones. Dropping the last clone closes it abruptly; [`Endpoint::shutdown`]
 /// closes it cleanly.
@@ -118,17 +73,6 @@ struct Shared {
     /// Cancelled after `stop`, because the tunnels must still carry the packets that close the connections.
     stop_tunnels: CancellationToken,
     tasks: TaskTracker,
-}
-
-/// A stream that another peer opened and that was accepted.
-#[derive(Debug)]
-pub struct IncomingStream {
-    /// The other peer's node ID, from its certificate.
-    pub peer: NodeId,
-    pub addr: SocketAddr,
-    pub kind: StreamKind,
-    /// The stream, after the hello.
-    pub stream: Stream,
 }
 
 /// Queue of streams opened by other peers. It holds at most [`WAITING_MAX`]; further streams wait on the opening side.

@@ -2,6 +2,7 @@
 
 pub mod accept;
 mod adaptive_window;
+pub mod config;
 pub mod endpoint;
 pub mod error;
 pub(crate) mod handshakes;

@@ -20,7 +20,7 @@ use tracing::info;
 
 use crate::core::ids::NodeId;
 use crate::core::link::congestion::Congestion;
-use crate::transport::endpoint::EndpointConfig;
+use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::key::{ClusterKey, KeyError};
 use crate::transport::link_control::LinkControls;

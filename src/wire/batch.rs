@@ -10,22 +10,21 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 
 use crate::core::job::spec::Compression;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
 use crate::core::row::image::PartialRow;
-use crate::core::stream::catalog::Catalog;
+use crate::core::row::layout::Row;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::resync_step::StepContent;
 use crate::core::stream::schema_change::Ddl;
-use crate::core::stream::scope_change::ScopeChange;
 use crate::core::stream::transaction_set::{PositionError, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
 use crate::wire::resync_head::ResyncHead;
-use crate::wire::txn_head::{DetailsHead, GtidHead, TxnHead};
-pub use crate::wire::weight::{change_bytes, item_bytes};
+use crate::wire::txn_head::{ChangeHead, DetailsHead, GtidHead, ImageHead, TxnHead};
+use crate::wire::weight::{catalog_json, ddl_json, scope_json};
 
 /// Maximum uncompressed size of a batch, which must hold an UPDATE of the largest supported row. It bounds the memory that one
 /// peer can make another allocate. The value is an estimate: four times the default `max_allowed_packet` of 64 MiB, which leaves
@@ -77,52 +76,6 @@ struct PlanHead {
     rows_estimate: Option<u64>,
 }
 
-/// A change: its table and the lengths of its rows.
-#[derive(Debug, Encode, Decode)]
-pub(super) enum ChangeHead {
-    Insert {
-        table: u32,
-        after: u32,
-    },
-    Update {
-        table: u32,
-        before: u32,
-        after: u32,
-    },
-    Delete {
-        table: u32,
-        before: u32,
-    },
-    Partial {
-        table: u32,
-        before: ImageHead,
-        after: Option<ImageHead>,
-    },
-    /// A delete that triggers a cascade. Each kind of cascading change has its own variant, because a recursive variant would let
-    /// hostile input control the decoder's recursion depth.
-    CascadeDelete {
-        table: u32,
-        before: u32,
-    },
-    CascadeUpdate {
-        table: u32,
-        before: u32,
-        after: u32,
-    },
-    CascadePartial {
-        table: u32,
-        before: ImageHead,
-        after: Option<ImageHead>,
-    },
-}
-
-/// A partial row image: the bitmap of the columns present, and the length of the row.
-#[derive(Debug, Encode, Decode)]
-pub(super) struct ImageHead {
-    present: Vec<u8>,
-    row: u32,
-}
-
 #[derive(Debug, Encode, Decode)]
 struct ChunkHead {
     table: u32,
@@ -145,18 +98,6 @@ impl BatchEncoder {
     pub fn raw_bytes(&self) -> usize {
         self.plain.len()
     }
-}
-
-pub(super) fn ddl_json(ddl: &Ddl) -> String {
-    serde_json::to_string(ddl).expect("a schema change has only text keys")
-}
-
-pub(super) fn catalog_json(catalog: &Catalog) -> String {
-    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
-}
-
-pub(super) fn scope_json(change: &ScopeChange) -> String {
-    serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }
 
 /// Encodes items and compresses them according to `compression`. The result fits in a data frame if the sum of the items'
@@ -470,13 +411,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::core::schema::session::DdlSession;
     use crate::core::scope::job_scope::JobScope;
     use crate::core::scope::selection::Selection;
+    use crate::core::sql::name::TableName;
+    use crate::core::stream::binlog_position::BinlogPosition;
+    use crate::core::stream::catalog::Catalog;
     use crate::core::stream::log_details::{LogDetails, RowLocation};
-    use crate::core::stream::position::{BinlogPosition, Position};
-    use crate::core::stream::schema_change::{DdlKind, DdlSession, DdlStep, Replacement};
+    use crate::core::stream::position::Position;
+    use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement};
+    use crate::core::stream::scope_change::ScopeChange;
     use crate::core::stream::transaction_set::{SourceId, TransactionId};
-    use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+    use crate::core::table::schema::{Column, ColumnKind, TableSchema};
+    use crate::wire::weight::item_bytes;
 
     fn row() -> impl Strategy<Value = Row> {
         vec(any::<u8>(), 0..40).prop_map(|bytes| Row(bytes.into()))

@@ -10,4 +10,4 @@ pub mod message;
 pub(crate) mod pieces;
 mod resync_head;
 mod txn_head;
-mod weight;
+pub(super) mod weight;

@@ -2,7 +2,8 @@
 
 use bincode::{Decode, Encode};
 
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
+use crate::core::row::layout::Row;
 use crate::core::stream::resync_step::{ComparedChunk, ResyncStep, RowHash, StepContent};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::core::row::change::Change;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::{LogAuthor, LogDetails, RowLocation};
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::transaction_set::{PositionError, SourceId, TransactionId};
-use crate::wire::batch::ChangeHead;
 
 #[derive(Debug, Encode, Decode)]
 pub(super) struct GtidHead {
@@ -141,4 +140,50 @@ impl DetailsHead {
             places: places.collect(),
         }
     }
+}
+
+/// A change: its table and the lengths of its rows.
+#[derive(Debug, Encode, Decode)]
+pub(super) enum ChangeHead {
+    Insert {
+        table: u32,
+        after: u32,
+    },
+    Update {
+        table: u32,
+        before: u32,
+        after: u32,
+    },
+    Delete {
+        table: u32,
+        before: u32,
+    },
+    Partial {
+        table: u32,
+        before: ImageHead,
+        after: Option<ImageHead>,
+    },
+    /// A delete that triggers a cascade. Each kind of cascading change has its own variant, because a recursive variant would let
+    /// hostile input control the decoder's recursion depth.
+    CascadeDelete {
+        table: u32,
+        before: u32,
+    },
+    CascadeUpdate {
+        table: u32,
+        before: u32,
+        after: u32,
+    },
+    CascadePartial {
+        table: u32,
+        before: ImageHead,
+        after: Option<ImageHead>,
+    },
+}
+
+/// A partial row image: the bitmap of the columns present, and the length of the row.
+#[derive(Debug, Encode, Decode)]
+pub(super) struct ImageHead {
+    pub present: Vec<u8>,
+    pub row: u32,
 }

@@ -2,11 +2,14 @@
 //!
 //! `batch` does the encoding. For the size of a change in memory, see `Change::memory_bytes`.
 
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
+use crate::core::row::layout::Row;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::Item;
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::resync_step::StepContent;
-use crate::wire::batch::{catalog_json, ddl_json, scope_json};
+use crate::core::stream::schema_change::Ddl;
+use crate::core::stream::scope_change::ScopeChange;
 use crate::wire::frame::DATA_BYTES_MAX;
 
 /// Maximum overhead of an item, excluding its texts, keys and rows: all varints at their longest.
@@ -96,4 +99,16 @@ fn details_bytes(details: &LogDetails) -> usize {
 
 fn schema_bytes(table: &crate::core::table::schema::TableSchema) -> usize {
     serde_json::to_string(table).map_or(DATA_BYTES_MAX, |json| json.len())
+}
+
+pub(super) fn ddl_json(ddl: &Ddl) -> String {
+    serde_json::to_string(ddl).expect("a schema change has only text keys")
+}
+
+pub(super) fn catalog_json(catalog: &Catalog) -> String {
+    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
+}
+
+pub(super) fn scope_json(change: &ScopeChange) -> String {
+    serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }

@@ -1,7 +1,5 @@
 //! Each refusal of docs/algorithms/fenced-commit.md against a real server: whoever is not the newest owner, at the right number, commits nothing.
 
-use crate::support;
-
 use std::time::{Duration, Instant};
 
 use peer::core::apply::group::Group;
@@ -11,10 +9,11 @@ use peer::flow::sink::{OwnershipStore, Sink};
 use peer::mysql::error::Error;
 use peer::mysql::sink::ownership::store::Ownership;
 use peer::mysql::sink::target::Target;
-
 use support::accounts;
 use support::servers::servers;
 use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, update};
+
+use crate::support;
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
@@ -551,13 +550,13 @@ async fn missing_create_privilege_is_a_fatal_error() {
         .await;
     let mut sink = fixture.sink.clone();
     sink.endpoint.user.clone_from(&user);
-    sink.endpoint.tls = peer::core::job::spec::TlsMode::Required;
+    sink.endpoint.tls = peer::core::job::database::TlsMode::Required;
     sink.endpoint.tls_certificate = Some(servers().target.certificate());
-    sink.endpoint.password = peer::core::job::spec::Secret::Text("pw".into());
+    sink.endpoint.password = peer::core::job::database::Secret::Text("pw".into());
     let error = Target::acquire(&unshared(&sink), fixture.request("a"))
         .await
         .expect_err("refused");
-    sink.endpoint.password = peer::core::job::spec::Secret::Text("other".into());
+    sink.endpoint.password = peer::core::job::database::Secret::Text("other".into());
     let wrong = Target::acquire(&unshared(&sink), fixture.request("a"))
         .await
         .expect_err("refused");

@@ -1,7 +1,5 @@
 //! The exchange of the job table over real endpoints: pushed at once, repaired after an absence, many at a time.
 
-use crate::support::gossip_node;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -10,13 +8,16 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use gossip_node::{Network, Node};
 use peer::core::ids::{Incarnation, JobName};
-use peer::core::job::merge::{JobRecord, hash, merge, table_hash};
+use peer::core::job::merge::{hash, merge, table_hash};
+use peer::core::job::record::JobRecord;
 use peer::core::ownership::first_sync::FirstSync;
 use peer::gossip::table_exchange;
 use peer::gossip::table_sync::{BadRecord, RECORD_BYTES_MAX, SharedJobTable, compare, push};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::support::gossip_node;
 
 const SOON: Duration = Duration::from_secs(10);
 

@@ -10,7 +10,9 @@ use peer::core::stream::transaction_set::TransactionSet;
 use peer::core::table::schema::SchemaId;
 use peer::mysql::session::Session;
 use peer::mysql::sink::target::Target;
-use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use peer::mysql::source::binlog::dump_connection::ReaderOptions;
+use peer::mysql::source::binlog::reader::BinlogReader;
+use peer::mysql::source::binlog::scope::Scope;
 use tokio::time::timeout;
 
 use crate::support::servers::servers;

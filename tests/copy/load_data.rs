@@ -1,22 +1,22 @@
 //! Chunks that go into a real target as LOAD DATA LOCAL: the same bytes arrive, or the chunk goes as INSERTs.
 
-use crate::support;
-use crate::support::target::first_progress;
-
 use mysql_async::prelude::Queryable;
+use peer::core::sql::name::TableName;
 use peer::core::stream::item::Chunk;
 use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::{SchemaId, TableName};
+use peer::core::table::schema::SchemaId;
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::writer::commit_queue::Work;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, mismatch};
+
+use crate::support;
+use crate::support::target::first_progress;
 
 /// A table on the source, made and filled; its copy on the target under way.
 struct LoadFixture {

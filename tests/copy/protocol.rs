@@ -1,17 +1,14 @@
 //! The copy (docs/algorithms/copy.md) on a real source: chunks and stream in one order, driven step by step, and under writers.
 
-use crate::support;
-
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
-use peer::core::stream::transaction_set::PositionForm;
-use peer::core::stream::transaction_set::TransactionSet;
+use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
 use peer::flow::byte_channel::channel;
+use peer::flow::source::channels::{MinimalTables, Outgoing};
 use peer::flow::source::heartbeat::SourceHeartbeat;
-use peer::flow::source::sender::{MinimalTables, Outgoing};
 use peer::flow::source::series::CopySeries;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
@@ -26,6 +23,8 @@ use support::servers::servers;
 use support::target::database;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+
+use crate::support;
 
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 
@@ -389,7 +388,7 @@ fn job_spec() -> peer::core::job::spec::JobSpec {
 }
 
 fn start_stage(
-    source: peer::core::job::spec::DatabaseSpec,
+    source: peer::core::job::database::DatabaseSpec,
     interleaver: peer::mysql::stages::interleaver::Interleaver,
     mut reader: peer::mysql::source::binlog::reader::BinlogReader,
     sink: support::copy::Sink,

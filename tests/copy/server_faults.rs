@@ -1,14 +1,12 @@
 //! docs/algorithms/copy.md where the server itself is in the way: a commit held by semi-synchronous replication, foreign keys that are
 //! not logged, and an address that leads to another server while a chunk is open.
 
-use crate::support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use peer::core::table::schema::TableName;
+use peer::core::sql::name::TableName;
 use peer::mysql::activity::Process;
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
@@ -22,6 +20,8 @@ use support::target::database;
 use support::wait::until_async;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+
+use crate::support;
 
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 const ROWS: &str = "(5,0),(10,0),(15,0),(20,0),(25,0)";

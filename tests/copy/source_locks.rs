@@ -2,8 +2,6 @@
 //!
 //! The server enforces the limit of promise P12: a statement fails if it waits for a lock longer than its session's timeout.
 
-use crate::support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -11,7 +9,8 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::core::table::schema::{TableName, TableSchema};
+use peer::core::sql::name::TableName;
+use peer::core::table::schema::TableSchema;
 use peer::mysql::activity::Process;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
@@ -26,6 +25,8 @@ use support::target::database;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+
+use crate::support;
 
 /// The longest lock wait that a job may cause, in seconds.
 const WAIT_MAX_SECONDS: u32 = 1;

@@ -1,15 +1,16 @@
 //! Definitions that are read from a server keep every character.
 
-use crate::support;
-
 use std::time::Duration;
 
-use peer::core::table::schema::{ColumnKind, TableName};
+use peer::core::sql::name::TableName;
+use peer::core::table::schema::ColumnKind;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use support::accounts;
 use support::cluster::TestCluster;
 use support::servers::servers;
+
+use crate::support;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

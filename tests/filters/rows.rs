@@ -2,12 +2,11 @@
 //!
 //! The walk-through "one source split over two targets" of docs/guides/tutorials.md is a story here.
 
-use crate::support;
-
 use mysql_async::prelude::Queryable;
 use peer::core::filter::row_filter::RowFilter;
-use peer::core::row::change::Row;
-use peer::core::table::schema::{SchemaId, TableName, TableSchema};
+use peer::core::row::layout::Row;
+use peer::core::sql::name::TableName;
+use peer::core::table::schema::{SchemaId, TableSchema};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::session_settings::SessionPurpose;
@@ -16,6 +15,8 @@ use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use support::cluster::TestCluster;
 use support::servers::{self, Dialect, Server, servers};
 use support::target::database;
+
+use crate::support;
 
 fn submit(cluster: &TestCluster, name: &str, target: Server, start: &str, filter: &str) {
     submit_with(cluster, name, target, start, filter, &[]);

@@ -2,7 +2,8 @@
 
 use peer::core::filter::row_filter::RowFilter;
 use peer::core::filter::type_check::FUNCTIONS;
-use peer::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use peer::core::sql::name::TableName;
+use peer::core::table::schema::{Column, ColumnKind, TableSchema};
 
 const PAGE: &str = include_str!("../../docs/guides/row-filters.md");
 

@@ -5,8 +5,10 @@
 use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;
 use peer::core::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
-use peer::core::job::merge::{Claim, EffectiveState, HoldKind, JobRecord, PAST_MAX, effective, hash, merge};
-use peer::core::job::operations::{self as operations, Actor, OperationError, WriteResult};
+use peer::core::job::merge::{EffectiveState, PAST_MAX, effective, hash, merge};
+use peer::core::job::operations;
+use peer::core::job::operations::{Actor, OperationError, WriteResult};
+use peer::core::job::record::{Claim, HoldKind, JobRecord};
 use peer::core::job::versions::{PAST_SPEC_BYTES_MAX, VersionError};
 use serde_json::{Value, json};
 

@@ -119,7 +119,7 @@ fn errors_with_values() -> Vec<Error> {
         row: Box::new(MismatchedRow {
             is_unique_violation: false,
             shards: None,
-            table: peer::core::table::schema::TableName::new("s", "t"),
+            table: peer::core::sql::name::TableName::new("s", "t"),
             kind: ConflictKind::Missing,
             operation: "update".into(),
             key: value(),

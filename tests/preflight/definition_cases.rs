@@ -1,8 +1,10 @@
 //! Tables that the target does not take as they are: each is told before there is a job, and behind it stands the same table with the way
 //! out that was told.
 
-use peer::core::job::spec::{JobSpec, Secret};
-use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
+use peer::core::job::database::Secret;
+use peer::core::job::spec::JobSpec;
+use peer::core::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer::core::scope::rule::TableRule;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

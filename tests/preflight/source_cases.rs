@@ -1,10 +1,12 @@
 //! What can be wrong on the source.
 
-use peer::core::job::spec::{JobSpec, Secret, StartPoint, TlsMode};
-use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
-use peer::core::stream::position::BinlogPosition;
+use peer::core::job::database::{Secret, TlsMode};
+use peer::core::job::spec::{JobSpec, StartPoint};
+use peer::core::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer::core::scope::rule::TableRule;
+use peer::core::sql::name::TableName;
+use peer::core::stream::binlog_position::BinlogPosition;
 use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::TableName;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

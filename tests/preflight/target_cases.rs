@@ -1,7 +1,9 @@
 //! What can be wrong on the target, and between the two.
 
-use peer::core::job::spec::{JobSpec, Secret, TlsMode};
-use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
+use peer::core::job::database::{Secret, TlsMode};
+use peer::core::job::spec::JobSpec;
+use peer::core::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer::core::scope::rule::TableRule;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

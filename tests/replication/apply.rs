@@ -1,30 +1,32 @@
 //! Rows of every type and shape from a real source into a real target: copied, then changed, byte for byte equal.
 
-use crate::support;
-use crate::support::target::first_progress;
-
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer::core::apply::group::Group;
 use peer::core::ids::{ClusterId, Seq};
 use peer::core::row::minimal_image::MinimalImages;
+use peer::core::sql::name::TableName;
 use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::{SchemaId, TableName, TableSchema};
+use peer::core::table::schema::{SchemaId, TableSchema};
 use peer::flow::sink::Sink;
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::sink::rows::apply_session::ApplySession;
 use peer::mysql::sink::target::Target;
-use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, replica_uuid, server_id};
+use peer::mysql::source::binlog::dump_connection::{ReaderOptions, replica_uuid, server_id};
+use peer::mysql::source::binlog::reader::BinlogReader;
+use peer::mysql::source::binlog::scope::Scope;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
+
+use crate::support;
+use crate::support::target::first_progress;
 
 /// Tables on the source, copied to the target.
 struct Mirror {
@@ -187,7 +189,7 @@ async fn row_events_seen() -> u64 {
     seen.expect("one row").1
 }
 
-fn session_spec() -> peer::core::job::spec::DatabaseSpec {
+fn session_spec() -> peer::core::job::database::DatabaseSpec {
     database(servers().source)
 }
 
@@ -709,7 +711,7 @@ async fn large_transaction_applies_without_the_row_event_privilege() {
             &format!("REVOKE SUPER, BINLOG_ADMIN, REPLICATION_APPLIER ON *.* FROM {account}"),
         ])
         .await;
-    fixture.sink.endpoint = peer::core::job::spec::DatabaseSpec {
+    fixture.sink.endpoint = peer::core::job::database::DatabaseSpec {
         user: fixture.schema.base.clone(),
         ..database(servers().target)
     };

@@ -1,28 +1,32 @@
 //! The binlog reader against a real server: every type, every kind of transaction, where it begins and what it refuses.
 
-use crate::support;
-
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer::core::disposition::Disposition;
-use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
-use peer::core::row::change::{Change, Row};
-use peer::core::row::layout::RowLayout;
-use peer::core::row::value::{DateTimeValue, Value};
-use peer::core::stream::position::{BinlogPosition, is_at_or_after};
+use peer::core::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer::core::row::change::Change;
+use peer::core::row::layout::{Row, RowLayout};
+use peer::core::row::temporal::DateTimeValue;
+use peer::core::row::value::Value;
+use peer::core::sql::name::TableName;
+use peer::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::schema_change::DdlStep;
 use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
-use peer::core::table::schema::{ColumnKind, SchemaId, TableName, TableSchema};
+use peer::core::table::schema::{ColumnKind, SchemaId, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
-use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use peer::mysql::source::binlog::dump_connection::ReaderOptions;
+use peer::mysql::source::binlog::reader::BinlogReader;
+use peer::mysql::source::binlog::scope::Scope;
 use support::fake_server::RewritingProxy;
 use support::schema::TestSchema;
 use support::servers::servers;
 use tokio::time::timeout;
+
+use crate::support;
 
 /// Longest wait for anything that must come.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -3,8 +3,6 @@
 //! It proves where the flow ends (`peer::flow::sink`): grouping, connections, SQL and indexes are the MySQL sink's own. The source is
 //! scripted and speaks the real protocol over a real link.
 
-use crate::support;
-
 use std::io::Write as _;
 use std::path::PathBuf;
 
@@ -18,14 +16,15 @@ use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::SinkPhase;
 use peer::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
-use peer::core::row::change::{Change, Row};
-use peer::core::row::layout::RowLayout;
+use peer::core::row::change::Change;
+use peer::core::row::layout::{Row, RowLayout};
+use peer::core::sql::name::TableName;
+use peer::core::stream::binlog_position::BinlogPosition;
 use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::origin::Origin;
-use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
-use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
+use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 use peer::flow::byte_channel::SizedItem;
 use peer::flow::error::FlowError;
 use peer::flow::sink::meter::{Committed, SinkMeter};
@@ -35,6 +34,8 @@ use serde_json::{Value, json};
 use support::sink::{SOON, SinkHarness};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
+
+use crate::support;
 
 const UUID: &str = "01010101-0101-0101-0101-010101010101";
 

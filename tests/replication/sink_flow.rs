@@ -1,7 +1,5 @@
 //! The sink flow against a real target, with a scripted source that speaks the real protocol.
 
-use crate::support;
-
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -16,7 +14,8 @@ use peer::core::row::change::{Change, Key};
 use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::position::Position;
 use peer::core::table::schema::SchemaId;
-use peer::flow::sink::task::{self as sink_task, SinkArgs, SinkEvent};
+use peer::flow::sink::args::{SinkArgs, SinkEvent};
+use peer::flow::sink::task as sink_task;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::target_server::TargetSpec;
 use peer::wire::json::Json;
@@ -28,6 +27,8 @@ use support::sink::{SOON, SinkHarness, Source, batch};
 use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, unshared, update};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::support;
 
 /// Enough that no group is full.
 const GROUP_BYTES: u64 = 8 << 20;

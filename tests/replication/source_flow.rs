@@ -1,7 +1,5 @@
 //! One subscription from the sink's end of a real stream: what comes first, what a resumed copy sends, and how it fails.
 
-use crate::support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +9,10 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::{ClusterId, Incarnation, JobId, Seq};
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::ErrorReport;
+use peer::core::sql::name::TableName;
 use peer::core::stream::item::{Chunk, Item};
 use peer::core::stream::progress::{CopyRow, Progress};
-use peer::core::stream::transaction_set::PositionForm;
-use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::TableName;
+use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
 use peer::flow::error::FlowError;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
@@ -39,6 +36,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+
+use crate::support;
 
 /// A running source flow and the sink's end of its stream.
 struct Subscription {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use nix::unistd::{User, geteuid};
-use peer::core::job::spec::{CommandLineLogin, DatabaseSpec, Secret};
+use peer::core::job::database::{CommandLineLogin, DatabaseSpec, Secret};
 use peer::mysql::session::Session;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use peer::core::ids::NodeId;
 use peer::core::stable_hash::hex256;
-use peer::transport::endpoint::{Endpoint, EndpointConfig};
+use peer::transport::config::EndpointConfig;
+use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::wire::json::Json;
 use peer::wire::message::{Request, Response, StreamKind};

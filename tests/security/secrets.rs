@@ -1,18 +1,17 @@
 //! Nothing gets out: rows on the link without the key (P8), passwords to those they are not for, and nothing gets into the target
 //! behind the source's words. Relays and fake servers play the attacker.
 
-use crate::support;
-
-use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use peer::core::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer::mysql::authentication::Identity;
 use peer::mysql::session::Session;
-
 use support::accounts;
 use support::cluster::TestCluster;
 use support::fake_server::{FakeServer, RewritingProxy};
 use support::peers::{PeerGroup, unused_address};
 use support::relay::Relay;
 use support::servers::servers;
+
+use crate::support;
 
 #[test]
 #[ignore = "needs MySQL"]

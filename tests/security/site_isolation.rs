@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use peer::config::job::parse_job;
 use peer::core::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
+use peer::core::sql::name::TableName;
 use peer::core::stream::progress::Progress;
-use peer::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
-use peer::transport::endpoint::{Endpoint, EndpointConfig};
+use peer::core::table::schema::{Column, ColumnKind, TableSchema};
+use peer::transport::config::EndpointConfig;
+use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::wire::json::Json;
 use peer::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe};

@@ -11,7 +11,8 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use peer::config::job::parse_job;
 use peer::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
-use peer::core::job::spec::{DatabaseSpec, JobSpec, Secret, TlsMode};
+use peer::core::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer::core::job::spec::JobSpec;
 
 use super::servers::{Dialect, Server};
 

@@ -3,7 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use peer::core::ids::NodeId;
-use peer::transport::endpoint::{Endpoint, EndpointConfig, IncomingStreams};
+use peer::transport::config::EndpointConfig;
+use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
 use peer::transport::stream::Stream;
 use peer::wire::message::StreamKind;

@@ -1,7 +1,5 @@
 //! The link between two peers over real endpoints: order, window, rate, lag.
 
-use crate::support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,10 +9,11 @@ use peer::core::error_code::ErrorCode;
 use peer::core::ids::NodeId;
 use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
 use peer::core::job::status::{DurablePosition, ErrorReport, SentTotals};
-use peer::core::row::change::{Change, Row};
+use peer::core::row::change::Change;
+use peer::core::row::layout::Row;
+use peer::core::stream::binlog_position::BinlogPosition;
 use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
-use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
 use peer::core::table::schema::SchemaId;
 use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
@@ -23,8 +22,9 @@ use peer::flow::sink::SinkFeedback;
 use peer::flow::sink::meter::SinkMeter;
 use peer::flow::sink::receiver::{self, ReceivedItem, ReceiverArgs};
 use peer::flow::sink::window_budget::WindowBudget;
+use peer::flow::source::channels::{Outgoing, SinkRequests};
 use peer::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
-use peer::flow::source::sender::{self, Outgoing, SenderArgs, SinkRequests};
+use peer::flow::source::sender::{self, SenderArgs};
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
 use support::endpoint::wire;
@@ -33,6 +33,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+
+use crate::support;
 
 const UUID: &str = "01010101-0101-0101-0101-010101010101";
 

@@ -14,7 +14,7 @@ use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::mysql::cutover::closed_source;
-use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::source::binlog::dump_connection::ReaderOptions;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::actors::verify::runs;
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
 use crate::core::cutover::state::{Cutover, switch_refused};
 use crate::core::error_code::ErrorCode;
@@ -242,7 +243,7 @@ pub(super) async fn compare(
         ..VerifyRequest::default()
     };
     let job = &spec.name;
-    let report = peer.verifications().complete(peer, job, whole).await?;
+    let report = runs::complete(peer, job, whole).await?;
     let details = format!("run `peer verify {job} --show` for details");
     let (found, fix) = match Verdict::of_report(&report) {
         Verdict::Equal => return Ok(report),

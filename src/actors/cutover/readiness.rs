@@ -14,12 +14,14 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
-use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
+use crate::core::job::database::DatabaseSpec;
+use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::{abbreviated_list, one_line};
-use crate::core::scope::selection::{SelectedTable, choose_one};
+use crate::core::scope::rule::SelectedTable;
+use crate::core::scope::selection::choose_one;
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries::with_primaries;
 
 /// Errors that are ignored when the failback job is checked, because they disappear once the forward job is switched. One is the

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::core::ids::JobName;
-use crate::core::job::failure::{Cause, Move, merge_moves};
-use crate::core::job::merge::claim_order;
+use crate::core::job::failure::{Cause, Move};
+use crate::core::job::merge::{claim_order, merge_moves};
 use crate::core::job::record::Claim;
 use crate::core::redactable::Redactable;
 

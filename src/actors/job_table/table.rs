@@ -235,7 +235,8 @@ mod tests {
     use super::*;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::{Epoch, Incarnation};
-    use crate::core::job::failure::{Cause, RunId};
+    use crate::core::job::failure::Cause;
+    use crate::core::job::merge::current_run;
     use crate::core::job::record::{Claim, Dot, HoldKind, SpecEntry};
     use crate::core::job::status::ErrorReport;
 
@@ -245,7 +246,7 @@ mod tests {
 
     fn failed(record: &JobRecord) -> BackgroundWrite {
         let error = ErrorReport::fatal(ErrorCode::Unsuitable, "no such table", "");
-        let run = RunId::new(record).expect("a spec in force");
+        let run = current_run(record).expect("a spec in force");
         BackgroundWrite::Failed {
             reason: "no such table".into(),
             cause: Box::new(Cause::new(run, 1, 0, &error)),

@@ -24,15 +24,16 @@ use crate::core::cutover::state::Cutover;
 use crate::core::ids::{ClusterId, JobInstanceId, JobName};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::merge::merge;
-use crate::core::job::operations::{self as operations, Actor, OperationError, WriteResult};
+use crate::core::job::operations;
+use crate::core::job::operations::{Actor, OperationError, WriteResult};
 use crate::core::job::record::{Claim, HoldKind, JobRecord};
 use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::setting::Setting;
 use crate::core::job::spec::{ChosenPeer, Task};
 use crate::core::mirror::mirror;
 use crate::core::redactable::Redactable;
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries;
 use crate::store::database::Store;
 use crate::store::error::StoreError;
@@ -390,7 +391,6 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
-    use crate::core::ids::{Incarnation, NodeId};
     use std::sync::mpsc::sync_channel;
 
     use serde_json::json;
@@ -398,6 +398,7 @@ mod tests {
     use super::*;
     use crate::core::alert::rule::AlertRule;
     use crate::core::alert::subject::AlertSubject;
+    use crate::core::ids::{Incarnation, NodeId};
 
     fn order(name: &str, change: JobTableChange) -> (JobTableRequest, oneshot::Receiver<ChangeResult>) {
         let (reply, answer) = oneshot::channel();

@@ -12,18 +12,20 @@ use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
 use crate::core::check::circular::PrecedingJobs;
 use crate::core::ids::{Epoch, JobId, JobInstanceId, NodeId};
-use crate::core::job::failure::{Cause, Move, RunId, moves_of};
-use crate::core::job::merge::{EffectiveState, RunSpec, effective};
-use crate::core::job::record::{Claim, Dot, JobRecord, canonical_json};
+use crate::core::job::failure::{Cause, Move, RunId};
+use crate::core::job::merge::{EffectiveState, RunSpec, current_run, effective, moves_of};
+use crate::core::job::record::{Claim, Dot, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::spec::{JobSpec, SinkSpec, Task};
 use crate::core::job::status::ErrorReport;
+use crate::core::job::stored_json::canonical_json;
 use crate::core::job::task_report::RetryReport;
 use crate::core::job::update_plan::restart_fields;
 use crate::core::member::Roster;
 use crate::core::ownership::first_sync::FirstSync;
-use crate::core::ownership::nomination::{Nomination, NominationEffect, NominationEvent, NominationPhase};
+use crate::core::ownership::nomination::Nomination;
+use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
 use crate::core::ownership::retry::RetryStatus;
 use crate::core::placement::explanation::{Explanation, Explanations};
 use crate::core::placement::ranking::{RankContext, Ranking, rank_with};
@@ -255,7 +257,7 @@ impl JobNomination {
     /// per run.
     fn run_id(&self) -> Option<RunId> {
         self.run.as_ref()?;
-        RunId::new(self.record.as_ref()?)
+        current_run(self.record.as_ref()?)
     }
 
     /// Returns an event with the job's failure policy and its recent moves between peers. Only moves that still count toward the
@@ -394,7 +396,8 @@ mod tests {
     use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::JobName;
-    use crate::core::job::operations::{self as operations, Actor, WriteResult};
+    use crate::core::job::operations;
+    use crate::core::job::operations::{Actor, WriteResult};
     use crate::core::member::Member;
 
     fn node(name: &str) -> NodeId {

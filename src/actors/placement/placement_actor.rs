@@ -26,7 +26,8 @@ use crate::core::ids::{Incarnation, JobId, JobName, NodeId};
 use crate::core::job::status::ErrorReport;
 use crate::core::member::Roster;
 use crate::core::ownership::first_sync::FirstSync;
-use crate::core::ownership::nomination::{NominationEffect, NominationEvent, TICK};
+use crate::core::ownership::nomination::TICK;
+use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent};
 use crate::core::redactable::{Redactable, redactable};
 
 pub(crate) struct PlacementArgs {

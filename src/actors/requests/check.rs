@@ -5,117 +5,31 @@
 //! database.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::join_all;
 use futures_util::stream::FuturesOrdered;
-use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
+use crate::actors::requests::check_request::{INSPECTION_TIMEOUT, PEERS_TO_ASK_MAX, REACH_TIMEOUT, ask, require_connected};
 use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
-use crate::actors::targets;
 use crate::core::check::cluster::{self, ProbeResult};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{
-    CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
+    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
 };
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
+use crate::core::job::database::address;
 use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Task, address};
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, find, name_of, require_link};
-use crate::core::placement::ranking::{Outcome, rank};
-use crate::core::placement::reach::ServerLogin;
+use crate::core::placement::ranking::rank;
 use crate::core::placement::summary::JobRankings;
 use crate::core::redactable::Redactable;
-use crate::mysql::source::binlog::reader::{replica_uuid, server_id};
-use crate::mysql::{credentials, login, preflight};
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
-
-/// Maximum number of peers that test their connection to the databases. This peer is always included. A higher limit covers more
-/// of a large cluster, but causes more logins.
-const PEERS_TO_ASK_MAX: usize = 16;
-/// Timeout for a peer's connection test of both databases. A hanging connection takes 5 s to fail.
-const REACH_TIMEOUT: Duration = Duration::from_secs(6);
-/// Timeout for inspecting the source or the target. It allows for several thousand tables, at a few queries per table.
-const INSPECTION_TIMEOUT: Duration = Duration::from_secs(12);
-
-/// Timeout for the whole check. The timeout of a command that runs the check is slightly longer.
-pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(REACH_TIMEOUT.as_secs() + 2 * INSPECTION_TIMEOUT.as_secs());
-
-pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> CheckReport {
-    let received_us = me.clock().wall_us();
-    let clock = me.clock().clone();
-    let now_us = move || clock.wall_us();
-    let spec = &question.spec;
-    let task = if question.part == CheckPart::Source {
-        Task::Source
-    } else {
-        Task::Sink
-    };
-    let inspected = match question.part {
-        CheckPart::Source | CheckPart::Target | CheckPart::Writers if let Err(error) = credentials::permit(spec, task) => {
-            Err(error)
-        }
-        CheckPart::Reach => Ok(check_reachability(spec).await),
-        CheckPart::Source => preflight::check_source(&question, &now_us).await,
-        CheckPart::Target => targets::check(&question, &now_us).await,
-        CheckPart::Writers => targets::writers(&question).await,
-        CheckPart::Certificate(task) => {
-            let DatabaseSpec { host, port, .. } = spec.database(task);
-            login::server_certificate(host, *port).await.map(|certificate| CheckReport {
-                certificate,
-                ..CheckReport::default()
-            })
-        }
-    };
-    // Failed checks are findings in the report. An error here means that the connection was lost during the inspection.
-    let mut report = inspected.unwrap_or_else(|error| {
-        let lost = |part| (question.part == part).then(|| preflight::connect_failure(&error));
-        CheckReport {
-            source_lost: lost(CheckPart::Source),
-            target_lost: lost(CheckPart::Target).or_else(|| lost(CheckPart::Writers)),
-            ..CheckReport::default()
-        }
-    });
-    report.received_us = received_us;
-    report.answered_us = me.clock().wall_us();
-    report
-}
-
-async fn check_reachability(spec: &JobSpec) -> CheckReport {
-    let sources = spec.source.servers();
-    let (sources_lost, target_lost) = tokio::join!(
-        join_all(sources.iter().map(preflight::probe)),
-        targets::try_login(ServerLogin::from_sink(&spec.sink))
-    );
-    let forbidden = |task| {
-        credentials::permit(spec, task).err().map(|error| ConnectFailure {
-            fault: error.fault(),
-            is_refused: true,
-        })
-    };
-    CheckReport {
-        // The source counts as reachable if at least one server in `hosts` is reachable.
-        source_lost: sources_lost
-            .into_iter()
-            .reduce(|first, next| next.and(first))
-            .flatten()
-            .or_else(|| forbidden(Task::Source)),
-        target_lost: target_lost.or_else(|| forbidden(Task::Sink)),
-        ..CheckReport::default()
-    }
-}
-
-/// A peer's check report, and its clock reading relative to this peer's clock.
-pub(super) struct PeerResponse {
-    pub(super) report: CheckReport,
-    clock: ClockReading,
-}
+use crate::mysql::source::binlog::dump_connection::{replica_uuid, server_id};
 
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
@@ -284,61 +198,6 @@ pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: T
     None
 }
 
-/// Calls `ask` concurrently for the live peers that meet a task's requirements, whether or not they have room for the task.
-/// Returns the first success, or else the last error.
-pub(super) async fn ask_any<T, F: Future<Output = Result<T, String>>>(
-    me: &PeerContext,
-    spec: &JobSpec,
-    task: Task,
-    ask: impl Fn(NodeId) -> F,
-) -> Result<T, String> {
-    let ranking = rank(spec, task, &me.roster().borrow());
-    let suitable = ranking
-        .verdicts
-        .iter()
-        .filter(|one| !matches!(one.verdict, Outcome::Dead | Outcome::Excluded));
-    let attempts: Vec<_> = suitable
-        .take(PEERS_TO_ASK_MAX)
-        .map(|one| Box::pin(ask(one.peer.clone())))
-        .collect();
-    if attempts.is_empty() {
-        return Err(ranking.unplaced_reason(task));
-    }
-    select_ok(attempts).await.map(|(answer, _)| answer)
-}
-
-/// Runs one part of a check on the given peer, which may be this peer.
-pub(super) async fn ask(
-    me: &PeerContext,
-    peer: &NodeId,
-    question: &CheckRequest,
-    limit: Duration,
-) -> Result<PeerResponse, String> {
-    let late = format!("no answer within {} s", limit.as_secs());
-    if me.is_self(peer) {
-        let report = timeout(limit, handle_check(me, question.clone())).await.map_err(|_| late)?;
-        let clock = ClockReading::default();
-        return Ok(PeerResponse { report, clock });
-    }
-    let address = me.address_of(peer).ok_or("there is no direct link to that peer")?;
-    let asked_us = me.clock().wall_us();
-    let question = Json::new(question.clone());
-    let request = Request::Check(question);
-    let response = timeout(limit, me.endpoint().request(address, &request))
-        .await
-        .map_err(|_| late)?;
-    let back_us = me.clock().wall_us();
-    let report = match response {
-        Ok(Response::Checked(report)) => report.into_inner(),
-        Ok(_) => return Err("the peer refused the request".to_owned()),
-        Err(error) => return Err(error.to_string()),
-    };
-    let work_us = report.answered_us.saturating_sub(report.received_us);
-    // The elapsed time minus the peer's processing time is the network round trip.
-    let clock = ClockReading::new(asked_us, report.received_us, back_us.saturating_sub(work_us));
-    Ok(PeerResponse { report, clock })
-}
-
 struct CheckRun<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
@@ -405,15 +264,6 @@ impl CheckRun<'_> {
         }
         self.checks.add(side, &name, answered.report.findings);
         answered.report.source
-    }
-}
-
-/// Returns the answer, or an error if the connection to the database was lost during the check.
-pub(super) fn require_connected(answered: PeerResponse) -> Result<PeerResponse, String> {
-    let report = &answered.report;
-    match report.source_lost.as_ref().or(report.target_lost.as_ref()) {
-        Some(lost) => Err(lost.fault.found.to_string()),
-        None => Ok(answered),
     }
 }
 

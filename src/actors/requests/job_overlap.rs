@@ -11,7 +11,7 @@ use crate::actors::job_table::table::JobTable;
 use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::request_work;
-use crate::actors::requests::check::{self, require_connected};
+use crate::actors::requests::check_request::{self, require_connected};
 use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::guard_context::GuardContext;
@@ -120,8 +120,8 @@ pub(crate) async fn writers_of_target(
         own: own.to_vec(),
         ..CheckRequest::new(CheckPart::Writers, spec)
     };
-    check::ask_any(me, spec, Task::Sink, |peer| async move {
-        let answered = check::ask(me, &peer, question, INSPECTION_TIMEOUT).await;
+    check_request::ask_any(me, spec, Task::Sink, |peer| async move {
+        let answered = check_request::ask(me, &peer, question, INSPECTION_TIMEOUT).await;
         Ok(answered.and_then(require_connected)?.report.writers)
     })
     .await

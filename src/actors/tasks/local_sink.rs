@@ -25,7 +25,7 @@ use crate::core::member::name_of;
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::{SinkArgs, SinkEvent};
+use crate::flow::sink::args::{SinkArgs, SinkEvent};
 use crate::gossip::keys::{Fact, TaskFact};
 use crate::mysql::sink::target_server::TargetServers;
 use crate::telemetry::metrics::TASK_RESTARTS;

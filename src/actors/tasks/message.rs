@@ -16,7 +16,7 @@ use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::SinkEvent;
+use crate::flow::sink::args::SinkEvent;
 use crate::gossip::Departure;
 use crate::mysql::stages::source_flow::SourceArgs;
 

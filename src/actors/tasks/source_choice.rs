@@ -14,7 +14,7 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
 use crate::core::placement::ranking::{Outcome, RankContext, rank_with};
-use crate::flow::sink::task::{ChooseSource, SourceMonitor, SourcePeer};
+use crate::flow::sink::args::{ChooseSource, SourceMonitor, SourcePeer};
 
 /// Returns a function that chooses the highest-ranked eligible peer for the job's current spec. Peers in its `avoid` argument
 /// rank last.

@@ -31,7 +31,7 @@ use crate::core::job::task_report::TaskReport;
 use crate::core::member::TaskCounts;
 use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::SinkEvent;
+use crate::flow::sink::args::SinkEvent;
 use crate::gossip::keys::{Departure, Fact};
 use crate::mysql::stages::source_flow::{self, SourceArgs};
 

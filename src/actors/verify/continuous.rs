@@ -24,8 +24,9 @@ use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::CopyRow;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::core::verify::continuous::{
     ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
 };
@@ -34,8 +35,8 @@ use crate::core::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
 use crate::flow::error::FlowError;
 use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
+use crate::mysql::verify::comparison::differences::key_text;
 use crate::mysql::verify::comparison::{self, VerifyArgs};
-use crate::mysql::verify::differences::key_text;
 use crate::timer::ticker;
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.

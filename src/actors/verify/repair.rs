@@ -10,7 +10,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::verify::findings;
 use crate::core::ids::JobId;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::core::verify::report::{TableResult, VerifyReport};
 use crate::core::verify::verdict::Verdict;
 use crate::flow::error::FlowError;

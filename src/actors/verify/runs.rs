@@ -3,12 +3,11 @@
 //! The report is saved on the target every few seconds, so that a comparison can resume after the job or the command is
 //! restarted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,23 +15,24 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
+use crate::actors::verify::verifications::POLL_INTERVAL;
 use crate::actors::verify::{findings, repair};
-use crate::core::check::overlap::Certainty;
-use crate::core::check::overlap::JobTableInfo;
+use crate::core::check::overlap::{Certainty, JobTableInfo};
 use crate::core::ddl::mask_guard;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName, NodeId};
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, MysqlSink, Task, address};
+use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, Task};
 use crate::core::job::status::SinkStatus;
 use crate::core::member::require_link;
 use crate::core::placement::summary::JobRankings;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows, assume_unknown_history, skips_writes};
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::CopyRow;
-use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::verify::report::ExtraRows;
-use crate::core::verify::report::{Repair, TableResult, VerifyReport, VerifyRequest};
+use crate::core::table::schema::TableSchema;
+use crate::core::verify::report::{ExtraRows, Repair, TableResult, VerifyReport, VerifyRequest};
 use crate::core::verify::request::{ROWS_MAX, RowsRequest, RowsResponse, query_timeout};
 use crate::core::verify::verdict::Verdict;
 use crate::flow::error::FlowError;
@@ -42,7 +42,6 @@ use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
 use crate::mysql::source::{session, tables};
 use crate::mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
-use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::mysql::{credentials, preflight};
 use crate::timer::ticker;
 use crate::wire::json::Json;
@@ -55,399 +54,308 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long to wait for a job to have a running sink. It is longer than another peer needs to take over the job.
 pub(crate) const SINK_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) const NOT_HERE: FlowError =
     FlowError::Ended("both sides were being compared, because the job no longer runs on this peer");
 
-/// The running or most recent comparison of each job on this peer. Clones share the same state.
-#[derive(Clone, Default)]
-pub struct Verifications {
-    reports: Arc<Mutex<BTreeMap<JobId, Comparison>>>,
-    /// Locked while a comparison is being started, so that concurrent requests start only one.
-    starting: Arc<tokio::sync::Mutex<()>>,
-    findings: Arc<tokio::sync::Mutex<()>>,
-    digesters: DigesterPool,
-}
-
-struct Comparison {
-    report: watch::Receiver<VerifyReport>,
-    stop: CancellationToken,
-}
-
-impl Comparison {
-    fn is_running(&self) -> bool {
-        let report = self.report.borrow();
-        !report.is_done && report.reason.is_none() && self.report.has_changed().is_ok()
+/// Starts a comparison, or returns the report of the running or most recent comparison. The request is forwarded to the peer
+/// that runs the job's sink.
+///
+/// # Errors
+/// No peer runs the job's sink, or that peer rejects the request.
+pub async fn ask(peer: &PeerHandle, record: &JobRecord, order: Option<VerifyRequest>) -> Result<Option<VerifyReport>, Fault> {
+    let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
+    if claim.is_none() && order.is_none() && finished_owner(peer, record).is_none_or(|_| record.holds.is_empty()) {
+        // The job has no owner, but any peer can read the last report, because it is stored on the target.
+        return handle_locally(peer, record, order).await;
     }
-
-    /// Returns the full report if the comparison has ended, and otherwise only its progress.
-    fn current_report(&self) -> VerifyReport {
-        let so_far = self.report.borrow().clone();
-        if self.is_running() {
-            return so_far.progress_only();
-        }
-        self.report.borrow().clone()
+    let owner = if is_at_rest(record, order.as_ref()) {
+        finished_owner(peer, record)
+    } else {
+        claim.map(|claim| claim.owner.clone())
+    };
+    let owner = &owner.ok_or_else(|| not_running(&record.name))?;
+    if peer.me().is_self(owner) {
+        return handle_locally(peer, record, order).await;
+    }
+    let question = Request::Verify {
+        job: record.name.clone(),
+        order: Json::new(order),
+    };
+    require_link(&peer.view().roster, owner)?;
+    let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
+    match timeout(RESPONSE_TIMEOUT, peer.me().endpoint().request(address, &question)).await {
+        Ok(Ok(Response::Verified(report))) => Ok(report.into_inner()),
+        Ok(Ok(Response::Refused(fault))) => Err(fault.into_inner()),
+        _ => Err(not_running(&record.name)),
     }
 }
 
-impl Verifications {
-    /// Starts a comparison, or returns the report of the running or most recent comparison. The request is forwarded to the peer
-    /// that runs the job's sink.
-    ///
-    /// # Errors
-    /// No peer runs the job's sink, or that peer rejects the request.
-    pub async fn ask(
-        &self,
-        peer: &PeerHandle,
-        record: &JobRecord,
-        order: Option<VerifyRequest>,
-    ) -> Result<Option<VerifyReport>, Fault> {
-        let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
-        if claim.is_none() && order.is_none() && finished_owner(peer, record).is_none_or(|_| record.holds.is_empty()) {
-            // The job has no owner, but any peer can read the last report, because it is stored on the target.
-            return self.handle_locally(peer, record, order).await;
+/// Runs a comparison to its end, continuing even if the sink moves to another peer.
+///
+/// # Errors
+/// The job has had no sink for `SINK_TIMEOUT`.
+pub(crate) async fn complete(peer: &PeerHandle, job: &JobName, request: VerifyRequest) -> Result<VerifyReport, Fault> {
+    let mut order = Some(request.clone());
+    let mut seen_at = Instant::now();
+    loop {
+        let record = peer.record(job).unwrap_or_default();
+        match ask(peer, &record, order.take()).await {
+            Ok(Some(report)) if report.order != request => order = Some(request.clone()),
+            Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => return Ok(report),
+            Ok(Some(report)) if report.reason.is_none() => {
+                peer.verifications().await_progress(&record.job_id()).await;
+                seen_at = Instant::now();
+                continue;
+            }
+            Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
+            _ => order = Some(request.clone()),
         }
-        let owner = if is_at_rest(record, order.as_ref()) {
-            finished_owner(peer, record)
-        } else {
-            claim.map(|claim| claim.owner.clone())
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
+    let record = peer.record(job).ok_or_else(|| not_running(job))?;
+    let report = Json::new(handle_locally(peer, &record, order).await?);
+    Ok(Response::Verified(report))
+}
+
+/// Handles another peer's request for source rows or their digests.
+///
+/// # Errors
+/// This machine's secret does not permit the request.
+pub async fn digest_rows(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    server: &(String, u16),
+    table: &TableSchema,
+    rows: &RowsRequest,
+) -> Result<Response, Fault> {
+    Ok(match read_source(peer, spec, server, table, rows).await {
+        Ok(answer) => Response::RowsDigested(Json::new(answer)),
+        Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
+        Err(error) => Response::Examined(Json::new(Some(FlowError::from(error).report(peer.now_rfc3339())))),
+    })
+}
+
+async fn read_source(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    server: &(String, u16),
+    table: &TableSchema,
+    rows: &RowsRequest,
+) -> Result<RowsResponse, Error> {
+    let server = spec.source.endpoint.at(server);
+    credentials::permit(spec, Task::Source)?;
+    if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
+        credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
+        let others = match rows {
+            RowsRequest::Summaries(tables) => &tables[..],
+            _ => &[],
         };
-        let owner = &owner.ok_or_else(|| not_running(&record.name))?;
-        if peer.me().is_self(owner) {
-            return self.handle_locally(peer, record, order).await;
+        let wanted = spec.scope().selector();
+        for table in others.iter().chain([table]) {
+            mask_guard::check_request(table, &wanted).map_err(Error::refused)?;
         }
-        let question = Request::Verify {
-            job: record.name.clone(),
-            order: Json::new(order),
-        };
-        require_link(&peer.view().roster, owner)?;
-        let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
-        match timeout(RESPONSE_TIMEOUT, peer.me().endpoint().request(address, &question)).await {
-            Ok(Ok(Response::Verified(report))) => Ok(report.into_inner()),
-            Ok(Ok(Response::Refused(fault))) => Err(fault.into_inner()),
-            _ => Err(not_running(&record.name)),
-        }
+        return peer.verifications().digesters().answer(&server, table, rows).await;
     }
-
-    /// Runs a comparison to its end, continuing even if the sink moves to another peer.
-    ///
-    /// # Errors
-    /// The job has had no sink for `SINK_TIMEOUT`.
-    pub(crate) async fn complete(&self, peer: &PeerHandle, job: &JobName, request: VerifyRequest) -> Result<VerifyReport, Fault> {
-        let mut order = Some(request.clone());
-        let mut seen_at = Instant::now();
-        loop {
-            let record = peer.record(job).unwrap_or_default();
-            match self.ask(peer, &record, order.take()).await {
-                Ok(Some(report)) if report.order != request => order = Some(request.clone()),
-                Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => return Ok(report),
-                Ok(Some(report)) if report.reason.is_none() => {
-                    self.await_progress(&record.job_id()).await;
-                    seen_at = Instant::now();
-                    continue;
-                }
-                Err(fault) if seen_at.elapsed() > SINK_TIMEOUT => return Err(fault),
-                _ => order = Some(request.clone()),
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+    let mut session = session::connect(&server).await?;
+    let mut answer = RowsResponse::default();
+    if *rows == RowsRequest::Definitions {
+        answer.definitions = tables::resolved(&mut session, spec).await?;
+    } else {
+        let chosen = tables::chosen(&mut session, spec).await?.map_err(tables::first)?;
+        answer.tables = chosen.into_iter().map(|table| table.name).collect();
     }
+    answer.executed = positions::executed_in_every_form(&mut session).await?;
+    session.close().await;
+    Ok(answer)
+}
 
-    /// Waits until the job's comparison has ended. If it runs on another peer, waits only until that peer may be asked again.
-    async fn await_progress(&self, job: &JobId) {
-        let running = self
-            .reports
-            .lock()
-            .get(job)
-            .filter(|known| known.is_running())
-            .map(|known| known.report.clone());
-        match running {
-            Some(mut report) => drop(report.wait_for(|report| report.is_done || report.reason.is_some()).await),
-            None => sleep(POLL_INTERVAL).await,
-        }
+/// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
+async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Fault> {
+    let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
+    let answer = query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
+    let fault = |error: FlowError| Fault::new(error.code(), "source", error.message(), "", error.fix());
+    let mut tables = answer.map_err(fault)?.definitions;
+    for table in &mut tables {
+        assume_unknown_history(table, sink.skips_truncate() || sink.existing_table == ExistingTable::Merge);
     }
+    Ok(tables)
+}
 
-    /// Returns the progress of the comparison that is running on this peer, if any.
-    pub(crate) fn running(&self, job: &JobId) -> Option<VerifyReport> {
-        let reports = self.reports.lock();
-        reports
-            .get(job)
-            .filter(|known| known.is_running())
-            .map(Comparison::current_report)
-    }
-
-    pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
-        let record = peer.record(job).ok_or_else(|| not_running(job))?;
-        let report = Json::new(self.handle_locally(peer, &record, order).await?);
-        Ok(Response::Verified(report))
-    }
-
-    /// Serializes the changes of `findings`, so that none is lost.
-    pub(super) async fn lock_findings(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.findings.lock().await
-    }
-
-    pub(super) fn digesters(&self) -> DigesterPool {
-        self.digesters.clone()
-    }
-
-    /// Handles another peer's request for source rows or their digests.
-    ///
-    /// # Errors
-    /// This machine's secret does not permit the request.
-    pub async fn digest_rows(
-        &self,
-        peer: &PeerHandle,
-        spec: &JobSpec,
-        server: &(String, u16),
-        table: &TableSchema,
-        rows: &RowsRequest,
-    ) -> Result<Response, Fault> {
-        Ok(match self.read_source(spec, server, table, rows).await {
-            Ok(answer) => Response::RowsDigested(Json::new(answer)),
-            Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
-            Err(error) => Response::Examined(Json::new(Some(FlowError::from(error).report(peer.now_rfc3339())))),
-        })
-    }
-
-    async fn read_source(
-        &self,
-        spec: &JobSpec,
-        server: &(String, u16),
-        table: &TableSchema,
-        rows: &RowsRequest,
-    ) -> Result<RowsResponse, Error> {
-        let server = spec.source.endpoint.at(server);
-        credentials::permit(spec, Task::Source)?;
-        if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
-            credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
-            let others = match rows {
-                RowsRequest::Summaries(tables) => &tables[..],
-                _ => &[],
-            };
-            let wanted = spec.scope().selector();
-            for table in others.iter().chain([table]) {
-                mask_guard::check_request(table, &wanted).map_err(Error::refused)?;
-            }
-            return self.digesters.answer(&server, table, rows).await;
-        }
-        let mut session = session::connect(&server).await?;
-        let mut answer = RowsResponse::default();
-        if *rows == RowsRequest::Definitions {
-            answer.definitions = tables::resolved(&mut session, spec).await?;
-        } else {
-            let chosen = tables::chosen(&mut session, spec).await?.map_err(tables::first)?;
-            answer.tables = chosen.into_iter().map(|table| table.name).collect();
-        }
-        answer.executed = positions::executed_in_every_form(&mut session).await?;
-        session.close().await;
-        Ok(answer)
-    }
-
-    /// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
-    async fn unrecorded_tables(&self, peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Fault> {
-        let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
-        let answer = self.query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
-        let fault = |error: FlowError| Fault::new(error.code(), "source", error.message(), "", error.fix());
-        let mut tables = answer.map_err(fault)?.definitions;
-        for table in &mut tables {
-            assume_unknown_history(table, sink.skips_truncate() || sink.existing_table == ExistingTable::Merge);
-        }
-        Ok(tables)
-    }
-
-    async fn handle_locally(
-        &self,
-        peer: &PeerHandle,
-        record: &JobRecord,
-        order: Option<VerifyRequest>,
-    ) -> Result<Option<VerifyReport>, Fault> {
-        let job = record.job_id();
-        let spec = spec_of(record)?;
-        credentials::permit(&spec, Task::Sink).map_err(|error| error.fault())?;
-        match order {
-            Some(order) => self.start(peer, job, &spec, order).await.map(Some),
-            None => {
-                let known = self.reports.lock().get(&job).map(Comparison::current_report);
-                match known {
-                    Some(report) => Ok(Some(report)),
-                    None => Ok(read_report(&Ownership::new(spec.require_mysql("`peer verify`")?), &job)
-                        .await?
-                        .map(interrupted)),
-                }
+async fn handle_locally(
+    peer: &PeerHandle,
+    record: &JobRecord,
+    order: Option<VerifyRequest>,
+) -> Result<Option<VerifyReport>, Fault> {
+    let job = record.job_id();
+    let spec = spec_of(record)?;
+    credentials::permit(&spec, Task::Sink).map_err(|error| error.fault())?;
+    match order {
+        Some(order) => start(peer, job, &spec, order).await.map(Some),
+        None => {
+            let known = peer.verifications().latest(&job);
+            match known {
+                Some(report) => Ok(Some(report)),
+                None => Ok(read_report(&Ownership::new(spec.require_mysql("`peer verify`")?), &job)
+                    .await?
+                    .map(interrupted)),
             }
         }
     }
+}
 
-    async fn start(&self, peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
-        let _starting = self.starting.lock().await;
-        let running = self
-            .reports
-            .lock()
-            .get(&job)
-            .filter(|known| known.is_running())
-            .map(|known| (known.report.borrow().clone(), known.stop.clone()));
-        if let Some((report, stop)) = running {
-            if order.stop {
-                stop.cancel();
-            } else if report.order != order {
-                return Err(already_running(&job.name));
-            }
-            return Ok(report);
-        }
+async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
+    let _starting = peer.verifications().lock_start().await;
+    let running = peer.verifications().running_comparison(&job);
+    if let Some((report, stop)) = running {
         if order.stop {
-            return Err(not_running(&job.name));
+            stop.cancel();
+        } else if report.order != order {
+            return Err(already_running(&job.name));
         }
-        let sink = spec.require_mysql("`peer verify`")?;
-        let target = Ownership::new(sink);
-        let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
-        let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
-        for row in copy.iter_mut().filter(|_| overlaps_copy) {
-            (row.is_done, row.lacks_indexes) = (true, false);
-        }
-        let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
-        if !is_comparable(peer, &job.name, &order).await {
-            return Err(not_running(&job.name));
-        }
-        if tables.is_empty() && is_finished {
-            tables = self.unrecorded_tables(peer, spec, sink).await?;
-        }
-        if tables.is_empty() {
-            let found = "the target has no record of the job's tables".into();
-            let fix = format!(
-                "check the names in `peer show {}`, or wait until the job has started",
-                job.name
-            )
-            .into();
-            return Err(Fault {
-                found,
-                fix,
-                ..not_running(&job.name)
-            });
-        }
-        if is_finished && order.repair == Repair::Apply {
-            let fix = "run `peer resync JOB`";
-            return Err(Fault::new(
-                ErrorCode::VerifyUnavailable,
-                format!("repair of job {}", job.name),
-                "the job has finished its copy or has stopped, and no longer owns the target",
-                "a running job",
-                fix,
-            ));
-        }
-        credentials::permit(spec, Task::Sink).map_err(|error| error.fault())?;
-        let before = read_report(&target, &job).await?;
-        let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
-        let (sender, receiver) = watch::channel(report.clone());
-        let stop = CancellationToken::new();
-        let comparison = Comparison {
-            report: receiver,
-            stop: stop.clone(),
-        };
-        self.reports.lock().insert(job.clone(), comparison);
-        let query_source = self.query_source(peer, spec);
-        let args = VerifyArgs {
-            small_tables: small_tables(&tables, &copy, &report),
-            tables,
-            target: spec.sink.endpoint().clone(),
-            digesters: self.digesters.clone(),
-            query_source,
-            applied: if is_finished {
-                let (_, at_rest) = watch::channel(Applied {
-                    is_final: true,
-                    ..Applied::default()
-                });
-                Arc::new(move || Some(at_rest.clone()))
-            } else {
-                applied(peer, &job)
-            },
-            is_copied_again: recopy_detector(&target, &job, copy),
-            await_copy: overlaps_copy.then(|| await_copy(peer, &job)),
-            report: sender.clone(),
-        };
-        info!(job = %job, tables = report.tables.len(), "comparison started");
-        // The differences of a job that does not run include the changes that it has yet to apply.
-        let is_preview = is_finished && report.order.repair == Repair::Dry;
-        let known = self.clone();
-        let peer = peer.clone();
-        tokio::spawn(async move {
-            let ended = sender.subscribe();
-            if run(peer.clone(), &job, args, target, sender, stop, is_preview).await {
-                // The report is saved on the target and later requests read it from there, so drop the copy in memory.
-                known
-                    .reports
-                    .lock()
-                    .retain(|_, comparison| !comparison.report.same_channel(&ended));
-            }
+        return Ok(report);
+    }
+    if order.stop {
+        return Err(not_running(&job.name));
+    }
+    let sink = spec.require_mysql("`peer verify`")?;
+    let target = Ownership::new(sink);
+    let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
+    let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
+    for row in copy.iter_mut().filter(|_| overlaps_copy) {
+        (row.is_done, row.lacks_indexes) = (true, false);
+    }
+    let is_finished = peer.record(&job.name).is_some_and(|record| is_at_rest(&record, Some(&order)));
+    if !is_comparable(peer, &job.name, &order).await {
+        return Err(not_running(&job.name));
+    }
+    if tables.is_empty() && is_finished {
+        tables = unrecorded_tables(peer, spec, sink).await?;
+    }
+    if tables.is_empty() {
+        let found = "the target has no record of the job's tables".into();
+        let fix = format!(
+            "check the names in `peer show {}`, or wait until the job has started",
+            job.name
+        )
+        .into();
+        return Err(Fault {
+            found,
+            fix,
+            ..not_running(&job.name)
         });
-        Ok(report)
     }
+    if is_finished && order.repair == Repair::Apply {
+        let fix = "run `peer resync JOB`";
+        return Err(Fault::new(
+            ErrorCode::VerifyUnavailable,
+            format!("repair of job {}", job.name),
+            "the job has finished its copy or has stopped, and no longer owns the target",
+            "a running job",
+            fix,
+        ));
+    }
+    credentials::permit(spec, Task::Sink).map_err(|error| error.fault())?;
+    let before = read_report(&target, &job).await?;
+    let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
+    let (sender, receiver) = watch::channel(report.clone());
+    let stop = CancellationToken::new();
+    peer.verifications().insert(job.clone(), receiver, stop.clone());
+    let query_source = query_source(peer, spec);
+    let args = VerifyArgs {
+        small_tables: small_tables(&tables, &copy, &report),
+        tables,
+        target: spec.sink.endpoint().clone(),
+        digesters: peer.verifications().digesters(),
+        query_source,
+        applied: if is_finished {
+            let (_, at_rest) = watch::channel(Applied {
+                is_final: true,
+                ..Applied::default()
+            });
+            Arc::new(move || Some(at_rest.clone()))
+        } else {
+            applied(peer, &job)
+        },
+        is_copied_again: recopy_detector(&target, &job, copy),
+        await_copy: overlaps_copy.then(|| await_copy(peer, &job)),
+        report: sender.clone(),
+    };
+    info!(job = %job, tables = report.tables.len(), "comparison started");
+    // The differences of a job that does not run include the changes that it has yet to apply.
+    let is_preview = is_finished && report.order.repair == Repair::Dry;
+    let peer = peer.clone();
+    tokio::spawn(async move {
+        let ended = sender.subscribe();
+        if run(peer.clone(), &job, args, target, sender, stop, is_preview).await {
+            // The report is saved on the target and later requests read it from there, so drop the copy in memory.
+            peer.verifications().remove(&ended);
+        }
+    });
+    Ok(report)
+}
 
-    /// Returns a function that queries the source through a peer, which may be this one. The function uses the first peer that is
-    /// eligible for the source task and can log in.
-    pub(super) fn query_source(&self, peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
+/// Returns a function that queries the source through a peer, which may be this one. The function uses the first peer that is
+/// eligible for the source task and can log in.
+pub(super) fn query_source(peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
+    let peer = peer.clone();
+    let spec = Arc::new(spec.clone());
+    Arc::new(move |table, rows| {
         let peer = peer.clone();
-        let spec = Arc::new(spec.clone());
-        let known = self.clone();
-        Arc::new(move |table, rows| {
-            let peer = peer.clone();
-            let spec = Arc::clone(&spec);
-            let known = known.clone();
-            Box::pin(async move {
-                let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended(
-                    "both sides were being compared, because the job is switching to another source server",
-                ))?;
-                let mut outcome = Err(FlowError::Ended(
-                    "both sides were being compared, because no peer may run the source task",
-                ));
-                for source in source_peers(&peer, &spec) {
-                    outcome = known
-                        .query_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows)
-                        .await;
-                    if !outcome
-                        .as_ref()
-                        .is_err_and(|error| error.disposition().may_succeed_elsewhere())
-                    {
-                        break;
-                    }
+        let spec = Arc::clone(&spec);
+        Box::pin(async move {
+            let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended(
+                "both sides were being compared, because the job is switching to another source server",
+            ))?;
+            let mut outcome = Err(FlowError::Ended(
+                "both sides were being compared, because no peer may run the source task",
+            ));
+            for source in source_peers(&peer, &spec) {
+                outcome = query_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows).await;
+                if !outcome
+                    .as_ref()
+                    .is_err_and(|error| error.disposition().may_succeed_elsewhere())
+                {
+                    break;
                 }
-                outcome
-            })
+            }
+            outcome
         })
-    }
+    })
+}
 
-    async fn query_peer(
-        &self,
-        peer: &PeerHandle,
-        source: &NodeId,
-        spec: &JobSpec,
-        server: (String, u16),
-        table: &TableSchema,
-        rows: &RowsRequest,
-    ) -> Result<RowsResponse, FlowError> {
-        let me = peer.me();
-        if me.is_self(source) {
-            return Ok(self.read_source(spec, &server, table, rows).await?);
-        }
-        let question = Request::DigestRows {
-            job: spec.name.clone(),
-            server,
-            table: Json::new(table.clone()),
-            rows: Json::new(rows.clone()),
-        };
-        let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
-        let address = me.address_of(source).ok_or_else(gone)?;
-        let limit = query_timeout(table);
-        let answered = timeout(limit, me.endpoint().request(address, &question)).await;
-        match answered.map_err(|_| FlowError::Silent { limit })?? {
-            Response::RowsDigested(answer) => Ok(answer.into_inner()),
-            Response::Examined(report) => Err(report
-                .into_inner()
-                .map_or_else(gone, |report| FlowError::reported(source.clone(), report))),
-            Response::Refused(fault) => Err(fault.into_inner().into()),
-            _ => Err(gone()),
-        }
+async fn query_peer(
+    peer: &PeerHandle,
+    source: &NodeId,
+    spec: &JobSpec,
+    server: (String, u16),
+    table: &TableSchema,
+    rows: &RowsRequest,
+) -> Result<RowsResponse, FlowError> {
+    let me = peer.me();
+    if me.is_self(source) {
+        return Ok(read_source(peer, spec, &server, table, rows).await?);
+    }
+    let question = Request::DigestRows {
+        job: spec.name.clone(),
+        server,
+        table: Json::new(table.clone()),
+        rows: Json::new(rows.clone()),
+    };
+    let gone = || FlowError::Ended("both sides were being compared, because the peer that runs the source task is gone");
+    let address = me.address_of(source).ok_or_else(gone)?;
+    let limit = query_timeout(table);
+    let answered = timeout(limit, me.endpoint().request(address, &question)).await;
+    match answered.map_err(|_| FlowError::Silent { limit })?? {
+        Response::RowsDigested(answer) => Ok(answer.into_inner()),
+        Response::Examined(report) => Err(report
+            .into_inner()
+            .map_or_else(gone, |report| FlowError::reported(source.clone(), report))),
+        Response::Refused(fault) => Err(fault.into_inner().into()),
+        _ => Err(gone()),
     }
 }
 
@@ -756,7 +664,7 @@ pub(super) fn streaming_args(
         tables,
         target: spec.sink.endpoint().clone(),
         digesters: peer.verifications().digesters(),
-        query_source: peer.verifications().query_source(peer, spec),
+        query_source: query_source(peer, spec),
         applied: applied(peer, job),
         is_copied_again: recopy_detector(target, job, copy),
         await_copy: None,

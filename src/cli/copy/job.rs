@@ -14,7 +14,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;

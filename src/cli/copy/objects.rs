@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::cli::copy::scope::CopyScope;
 use crate::core::inventory::{ItemKind, ItemName, ItemOutcome, ItemResult};
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::table::schema::TableName;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::objects::program_copy::ProgramCopier;
-use crate::mysql::objects::programs::ListedProgram;
-use crate::mysql::objects::{listing, programs, sequences};
+use crate::mysql::objects::programs::{self, ListedProgram};
+use crate::mysql::objects::{listing, sequences};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::triggers::{Trigger, triggers};

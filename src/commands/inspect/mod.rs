@@ -3,12 +3,10 @@
 pub(crate) mod alerts;
 pub mod conflicts;
 pub mod explain;
-pub(crate) mod headline;
 pub mod history;
 pub mod jobs;
 pub mod members;
 pub(crate) mod overview;
-mod problem;
 pub(crate) mod series;
 pub mod show;
 pub mod status;

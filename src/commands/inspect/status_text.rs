@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::commands::ResponseText;
 use crate::commands::inspect::history::ConcurrentView;
-use crate::commands::inspect::problem::Problem;
+use crate::commands::inspect::status::problem::Problem;
 use crate::commands::inspect::status::{CopyView, FailureView, PositionView, StatusView, TotalsView};
 use crate::commands::placement::{PlacementSummaryView, placement_text};
 use crate::commands::text::{
@@ -550,7 +550,7 @@ fn mean(sizes: Sizes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::inspect::headline::tests::{error, retry};
+    use crate::commands::inspect::status::headline::tests::{error, retry};
     use crate::core::apply::commit_sizes::RecentCommits;
     use crate::core::apply::row_by_row::{Reason, RowByRow};
     use crate::core::error_code::ErrorCode;

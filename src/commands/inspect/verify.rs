@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::verify::runs;
 use crate::commands::arguments::{job_name, table_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -25,10 +26,10 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
-use crate::core::table::schema::TableName;
-use crate::core::verify::report::ExtraRows;
+use crate::core::sql::name::TableName;
 use crate::core::verify::report::{
-    ColumnDifference, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport, VerifyRequest,
+    ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,
+    VerifyRequest,
 };
 use crate::core::verify::suspects::DifferenceKind;
 use crate::core::verify::verdict::Verdict;
@@ -139,7 +140,7 @@ impl PeerCommand for Verify {
         {
             require_reverse_job(&record)?;
         }
-        let asked = peer.verifications().ask(peer, &record, order).await;
+        let asked = runs::ask(peer, &record, order).await;
         let report = asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?;
         Ok(VerifyView::new(self.job.0, report))
     }

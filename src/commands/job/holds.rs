@@ -11,9 +11,9 @@ use crate::actors::requests::target_commands::{adopt_in_target, fence_target, re
 use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
-use crate::commands::error::CommandError;
+use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
-use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch, table_error};
+use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch};
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;

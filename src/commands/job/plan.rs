@@ -20,8 +20,7 @@ use crate::commands::arguments::{JobText, ParsedJob};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job::resync::rule_update_fault;
-use crate::commands::job::submit::json_of;
+use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
@@ -513,6 +512,10 @@ fn impact(word: &str) -> &str {
     word.parse().map_or(word, |impact: Impact| impact.text())
 }
 
+pub(crate) fn json_of(spec: &JobSpec) -> Value {
+    serde_json::to_value(spec).expect("a spec has only text keys")
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -521,7 +524,8 @@ mod tests {
     use crate::config::job::parse_job;
     use crate::core::check::finding::Check;
     use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
-    use crate::core::job::operations::{self as operations, Actor, WriteResult};
+    use crate::core::job::operations;
+    use crate::core::job::operations::{Actor, WriteResult};
     use crate::core::job::record::Claim;
     use crate::core::member::{Member, MemberState};
     use crate::core::placement::summary::VerdictTotals;

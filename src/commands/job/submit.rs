@@ -19,12 +19,12 @@ use crate::actors::requests::table_plan::job_tables;
 use crate::actors::requests::target_commands::adopt_in_target;
 use crate::commands::arguments::{JobText, ParsedJob, duration, note_lines};
 use crate::commands::authorization::{Access, AccessScope};
-use crate::commands::error::CommandError;
+use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
 use crate::commands::job::check;
-use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
-use crate::commands::job::resync::rule_update_fault;
-use crate::commands::job_change::{live_job, refuse_during_switch, table_error};
+use crate::commands::job::plan::{check_update, json_of, spec_with_progress, update_faults, warnings_or_refusal};
+use crate::commands::job::rule_update::rule_update_fault;
+use crate::commands::job_change::{live_job, refuse_during_switch};
 use crate::commands::target::target_error;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::core::access::role::Role;
@@ -233,10 +233,6 @@ impl Submit {
         let is_version = self.expect_version.is_none_or(|version| version == old.version());
         is_same || (self.update && is_version)
     }
-}
-
-pub(crate) fn json_of(spec: &JobSpec) -> Value {
-    serde_json::to_value(spec).expect("a spec has only text keys")
 }
 
 /// Refuses a job definition that conflicts with the other jobs or the database groups.

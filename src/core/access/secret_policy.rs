@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::check::grants::literal_prefix;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::core::scope::selection::{NamePattern, rules_of};
+use crate::core::scope::pattern::NamePattern;
+use crate::core::scope::selection::rules_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "snake_case")]

@@ -7,10 +7,10 @@
 use std::cmp::Ordering;
 
 use crate::core::apply::conflict::OnConflict;
-use crate::core::apply::group::GroupTable;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::apply::group_tables::GroupTable;
+use crate::core::row::change::{Change, Key};
 use crate::core::row::key::{compare_values, is_locally_ordered, key_of};
-use crate::core::row::layout::RowError;
+use crate::core::row::layout::{Row, RowError};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::schema::{Column, SchemaId};
 
@@ -167,7 +167,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
+    use crate::core::sql::name::TableName;
+    use crate::core::table::schema::{ColumnKind, TableSchema};
 
     fn winner(source: &RowVersion, target: &RowVersion) -> OnConflict {
         let column = Column::new("stamp", ColumnKind::TINYINT_UNSIGNED);

@@ -6,12 +6,12 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::core::apply::group::{GroupTable, GroupTables};
+use crate::core::apply::group_tables::{GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
 use crate::core::row::key::KeyOrder;
-use crate::core::row::layout::RowError;
-use crate::core::table::schema::TableName;
+use crate::core::row::layout::{Row, RowError};
+use crate::core::sql::name::TableName;
 
 /// What a group writes.
 #[derive(Debug, Default)]

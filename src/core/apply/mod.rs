@@ -7,6 +7,7 @@ pub(crate) mod concurrent;
 pub mod conflict;
 pub(crate) mod dependencies;
 pub mod group;
+pub mod group_tables;
 pub(crate) mod net_effect;
 pub(crate) mod row_by_row;
 pub(crate) mod soft_delete;

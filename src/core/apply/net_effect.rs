@@ -16,13 +16,14 @@ use std::collections::HashMap;
 
 use thiserror::Error;
 
-use crate::core::apply::group::{GroupTable, GroupTables};
+use crate::core::apply::group_tables::{GroupTable, GroupTables};
 use crate::core::row::auto_increment::counter_value;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::key::{KeyOrder, compare, key_of};
-use crate::core::row::layout::RowError;
-use crate::core::table::schema::{SchemaId, TableName};
+use crate::core::row::layout::{Row, RowError};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::SchemaId;
 use crate::core::table::transform::ColumnRole;
 
 /// The changes cannot be folded. The stream cannot be trusted, and no part of the group may be applied.

@@ -9,9 +9,10 @@ use std::time::Duration;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::core::apply::group::{Group, GroupTable, GroupTables};
+use crate::core::apply::group::Group;
+use crate::core::apply::group_tables::{GroupTable, GroupTables};
 use crate::core::row::change::Change;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 
 /// Why a change was applied on its own. Existing variants must not be renamed or removed, because they appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! Turns a delete into the update that marks its row as deleted (docs/algorithms/transforms.md#soft-deletes).
 
-use crate::core::apply::group::GroupTable;
-use crate::core::row::change::{Change, Row};
+use crate::core::apply::group_tables::GroupTable;
+use crate::core::row::change::Change;
 use crate::core::row::image::{PartialRow, bitmap};
-use crate::core::row::layout::RowError;
+use crate::core::row::layout::{Row, RowError};
 use crate::core::table::transform::{ColumnRole, timestamp_bytes};
 
 /// Rewrites `change` if it deletes a row of a table with soft deletes. `unix_us` is the time of the delete.

@@ -15,13 +15,15 @@ use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
+use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{Overlap, RowSubset};
-use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
-use crate::core::table::schema::TableName;
+use crate::core::scope::pattern::NamePattern;
+use crate::core::scope::selection::{choose_one, rules_of};
+use crate::core::sql::name::TableName;
 
 const LOOPS: Check<'static> = Check::new(ErrorCode::ReplicationLoop, "circular replication");
 /// Maximum number of rings named in one finding; the rest are only counted.
@@ -535,7 +537,7 @@ mod tests {
     use super::*;
     use crate::core::check::overlap;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::scope::selection::TableRule;
+    use crate::core::scope::rule::TableRule;
 
     #[test]
     fn exactly_one_of_two_opposite_jobs_takes_precedence() {

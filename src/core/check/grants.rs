@@ -11,11 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::core::cutover::failback::failback;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint, address};
+use crate::core::job::spec::{JobSpec, MysqlSink, SinkSpec, StartPoint};
 use crate::core::kafka::commands::acl_commands;
+use crate::core::scope::pattern::NamePattern;
 use crate::core::scope::protected_schemas::{shadow_schema, trial_schema};
-use crate::core::scope::selection::{NamePattern, SYSTEM_SCHEMAS, TableRule, rules_of};
+use crate::core::scope::rule::TableRule;
+use crate::core::scope::selection::{SYSTEM_SCHEMAS, rules_of};
 use crate::core::sql::name::quoted;
 
 /// Privileges needed to read the binlog and query its current position.
@@ -432,10 +435,10 @@ pub(crate) fn literal_prefix(expression: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::job::spec::Secret;
+    use crate::core::job::database::Secret;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::scope::selection::{Renaming, TablePattern};
-    use crate::core::table::schema::TableName;
+    use crate::core::scope::pattern::{Renaming, TablePattern};
+    use crate::core::sql::name::TableName;
 
     fn needed(account: &AccountGrants) -> Vec<&str> {
         let always = account.statements.iter().filter(|one| one.need == GrantRequirement::Always);

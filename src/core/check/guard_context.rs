@@ -1,7 +1,8 @@
 //! What the loop guard of one job needs to know about the other jobs (docs/algorithms/two-way.md#sites).
 
+use crate::core::job::database::DatabaseSpec;
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::JobSpec;
 
 #[derive(Clone, Debug, Default)]
 pub struct GuardContext {

@@ -15,8 +15,11 @@ use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
 use crate::core::scope::matcher::{Matcher, may_map_to};
-use crate::core::scope::selection::{SelectedTable, TablePattern, choose_one, rules_of};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::scope::pattern::TablePattern;
+use crate::core::scope::rule::SelectedTable;
+use crate::core::scope::selection::{choose_one, rules_of};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 
 const OTHER_JOBS: Check<'static> = Check::new(ErrorCode::OverlappingJobs, "other jobs on the target");
 /// Maximum number of jobs named in one finding; the rest are only counted.
@@ -277,7 +280,8 @@ fn describe_writer(writer: &OverlappingTable, visible: &JobPattern) -> String {
 pub(crate) mod tests {
     use super::*;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::scope::selection::{NamePattern, Renaming, TableRule};
+    use crate::core::scope::pattern::{NamePattern, Renaming};
+    use crate::core::scope::rule::TableRule;
 
     fn pattern(schema: &str, table: &str) -> TablePattern {
         TablePattern {

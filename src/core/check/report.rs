@@ -16,7 +16,8 @@ use crate::core::job::update_plan::Recheck;
 use crate::core::job_pattern::JobPattern;
 use crate::core::schema::TableDefinition;
 use crate::core::scope::selection::choose_one;
-use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{Column, RowKey, TableSchema};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]

@@ -9,21 +9,16 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::core::copy::fold::RouteError;
-use crate::core::copy::table_copy::{CopyTable, DiscardReason, ReadRows};
+use crate::core::copy::table_copy::{BoundaryOrder, CopyTable, DiscardReason, ReadRows};
 use crate::core::row::cascade::{CascadeGraph, may_change_keys};
 use crate::core::row::change::{Change, Key};
 use crate::core::row::layout::RowError;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::item::Item;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
-
-/// Compares a key with a chunk boundary, in the order of the source's index.
-pub trait BoundaryOrder {
-    /// `key <= boundary`.
-    fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool;
-}
+use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// A comparison of a row's key with a chunk boundary. The caller must have the server evaluate it before calling `route`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use super::tests::{LocalOrder, SERVER, TABLE, at, begin, copy_state, delete, ins
 use super::*;
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{KeyState, ScanPiece, ScanView};
-use crate::core::row::change::Row;
 use crate::core::row::image::PartialRow;
+use crate::core::row::layout::Row;
 use crate::core::stream::transaction_set::TransactionSet;
 
 /// What the source's clients and the interleaver do, in any order.

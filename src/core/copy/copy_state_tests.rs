@@ -4,11 +4,10 @@
 use super::*;
 use crate::core::apply::net_effect::tests::table_with_key;
 use crate::core::copy::table_copy::{KeyState, ScanPiece, ScanView};
-use crate::core::row::change::Row;
 use crate::core::row::key::compare;
-use crate::core::row::layout::RowLayout;
+use crate::core::row::layout::{Row, RowLayout};
+use crate::core::stream::binlog_position::is_at_or_after;
 use crate::core::stream::item::Chunk;
-use crate::core::stream::position::is_at_or_after;
 use crate::core::stream::transaction_set::TransactionSet;
 
 pub(crate) const TABLE: SchemaId = SchemaId(0);

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
 use crate::core::row::image::PartialRow;
-use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::table::schema::TableName;
+use crate::core::row::layout::{Row, RowError, RowLayout};
+use crate::core::sql::name::TableName;
 
 /// A change that cannot be routed. No part of its transaction may be emitted, and an operator must act.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,16 +8,16 @@
 use std::time::Duration;
 
 use crate::core::copy::chunk_size::ChunkSize;
-use crate::core::copy::copy_state::BoundaryOrder;
 use crate::core::copy::fold::{KeyFold, RouteError};
 use crate::core::row::auto_increment::{counter_column, counter_value, with_next_value};
 use crate::core::row::cascade::self_references;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
 use crate::core::row::image::PartialRow;
 use crate::core::row::key::{compare, key_of};
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout};
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::item::{Chunk, Item};
-use crate::core::stream::position::{BinlogPosition, Position, is_at_or_after};
+use crate::core::stream::position::Position;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::{SchemaId, TableSchema};
@@ -749,4 +749,10 @@ impl CopyTable {
         let known = self.schema.definition.counter.unwrap_or(1).max(highest.saturating_add(1));
         (next > known).then(|| with_next_value(&self.schema, Some(next)))
     }
+}
+
+/// Compares a key with a chunk boundary, in the order of the source's index.
+pub trait BoundaryOrder {
+    /// `key <= boundary`.
+    fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool;
 }

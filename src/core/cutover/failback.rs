@@ -5,7 +5,7 @@ use std::mem::swap;
 
 use crate::core::ids::JobName;
 use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
-use crate::core::scope::selection::TableRule;
+use crate::core::scope::rule::TableRule;
 
 const SUFFIX: &str = "-back";
 

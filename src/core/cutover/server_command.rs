@@ -15,8 +15,8 @@ use crate::core::cutover::privileges::AccountPrivileges;
 use crate::core::default_value::is_default;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::printable::one_line;
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::TableName;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerCommand {

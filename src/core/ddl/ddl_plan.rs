@@ -7,39 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::ddl::online_change;
+use crate::core::ddl::position::{DdlPosition, TableRole};
 use crate::core::ddl::statement::{DdlStatement, TableBody};
 use crate::core::schema::Unsupported;
 use crate::core::schema::collation::{SqlCollation, collation_name, database_collation};
-use crate::core::stream::catalog::{Catalog, CatalogChange};
-use crate::core::stream::schema_change::{DdlSession, DdlStep};
+use crate::core::sql::name::TableName;
+use crate::core::stream::catalog::CatalogChange;
+use crate::core::stream::schema_change::DdlStep;
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::TableName;
-
-/// How a table name relates to the job at the time of the statement's transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableRole {
-    /// Not selected by the job.
-    Outside,
-    /// Selected by the job, and being replicated.
-    Known,
-    /// Selected by the job, but the table has not existed on the source so far.
-    Missing,
-    /// Selected by the job, but the job's definition of the table is newer than this transaction and already includes its effect.
-    /// The transaction is therefore ignored for this table.
-    Covered,
-}
-
-/// What is known about a statement and its surroundings at its position in the log.
-pub struct DdlPosition<'a> {
-    pub text: &'a [u8],
-    pub session: &'a DdlSession,
-    pub catalog: &'a Catalog,
-    pub role: &'a dyn Fn(&TableName) -> TableRole,
-    /// Returns whether a replicated table has a foreign key that references the given table.
-    pub is_parent: &'a dyn Fn(&TableName) -> bool,
-    /// Returns the tables that the job replicates from a schema; `None` if its rules cannot match that schema.
-    pub tables_in: &'a dyn Fn(&str) -> Option<Vec<TableName>>,
-}
 
 /// Returns the steps; none if the statement does not concern the job.
 pub fn steps(statement: DdlStatement, at: &DdlPosition<'_>) -> Vec<DdlStep> {
@@ -214,11 +189,12 @@ fn rename(
 
 #[cfg(test)]
 mod tests {
-    use crate::core::stream::catalog::{GhostTable, OnlineTool};
-    use crate::core::table::schema::TableSchema;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::core::schema::session::DdlSession;
+    use crate::core::stream::catalog::{Catalog, GhostTable, OnlineTool};
+    use crate::core::table::schema::TableSchema;
 
     fn name(table: &str) -> TableName {
         TableName::new("s", table)

@@ -8,15 +8,16 @@ use itertools::Itertools;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::schema::TableDefinition;
-use crate::core::schema::change::ChangeIntent;
-use crate::core::scope::selection::{NamePattern, blame_former_masks};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::scope::pattern::NamePattern;
+use crate::core::scope::selection::blame_former_masks;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
-use crate::core::sql::name::{has_name, is_same_name};
+use crate::core::sql::name::{TableName, has_name, is_same_name};
 use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::compatibility::can_store;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{Column, TableSchema};
 
 const APPLY_UPDATE: &str = "run `peer submit --update FILE` and `peer restart JOB`";
 

@@ -5,6 +5,7 @@ pub(crate) mod mask_guard;
 pub(crate) mod online_change;
 pub mod outcome;
 pub(crate) mod policy;
+pub mod position;
 pub(crate) mod row_statement;
 pub mod scope;
 pub mod statement;

@@ -3,15 +3,15 @@
 //!
 //! The job follows the definition of the ghost table and ignores its rows (docs/algorithms/ddl.md#online-tools).
 
-use crate::core::ddl::ddl_plan::{DdlPosition, TableRole};
+use crate::core::ddl::position::{DdlPosition, TableRole};
 use crate::core::ddl::statement::{DdlStatement, TableBody};
-use crate::core::schema::change::ChangeIntent;
 use crate::core::schema::constraint::ForeignKey;
+use crate::core::schema::intent::ChangeIntent;
 use crate::core::scope::online_tool::{is_tool_trigger, originals};
-use crate::core::sql::name::{has_name, quoted};
+use crate::core::sql::name::{TableName, has_name, quoted};
 use crate::core::stream::catalog::{CatalogChange, GhostTable, OnlineTool};
 use crate::core::stream::schema_change::DdlStep;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 /// gh-ost puts this comment into each of its statements.
 const GH_OST_COMMENT: &[u8] = b"/* gh-ost ";

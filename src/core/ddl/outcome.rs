@@ -9,6 +9,7 @@ use crate::core::ddl::mask_guard;
 use crate::core::fault::Fault;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
+use crate::core::sql::name::TableName;
 use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
@@ -16,7 +17,7 @@ use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::reshape;
-use crate::core::table::schema::{TableName, TableSchema, TableState};
+use crate::core::table::schema::{TableSchema, TableState};
 
 #[derive(Clone, Debug)]
 pub struct DdlOutcome {

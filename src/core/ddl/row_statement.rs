@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::{FOREIGN, SqlToken};
-use crate::core::table::schema::TableName;
 
 /// Reserved words that may precede `(`.
 const KEYWORDS: &str = "all and as between binary by case char character decimal distinct div else except exists force from group having in \

@@ -8,8 +8,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::{Escapes, SqlToken, tokens};
-use crate::core::table::schema::TableName;
 
 /// What a statement can do to the replicated tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

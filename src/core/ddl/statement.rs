@@ -8,10 +8,11 @@
 
 use crate::core::schema::Unsupported;
 use crate::core::schema::cursor::Cursor;
+use crate::core::schema::session::DdlSession;
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::characters;
 use crate::core::sql::versioned_comment::depends_on_version;
-use crate::core::stream::schema_change::{DdlKind, DdlSession};
-use crate::core::table::schema::TableName;
+use crate::core::stream::schema_change::DdlKind;
 
 /// A statement and its tables, as written: case is not folded.
 #[derive(Clone, Debug, PartialEq, Eq)]

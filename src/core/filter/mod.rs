@@ -1,6 +1,5 @@
 //! `where`: parsing and evaluating row filters.
 
-pub(crate) mod call;
 pub(crate) mod collation;
 pub(crate) mod evaluate;
 pub(crate) mod expr;

@@ -9,22 +9,13 @@ use std::collections::HashMap;
 use strum::VariantArray;
 
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
-use crate::core::filter::token::{FilterToken, tokens};
+use crate::core::filter::token::{FilterToken, ParseError, tokens};
 use crate::core::json::json_path::JsonPath;
 
 /// Limits on the nesting depth of parentheses and on the number of chained operators in a filter. They bound the depth of the
 /// tree, and so the stack use. Both values are guesses.
 const DEPTH_MAX: usize = 64;
 const CHAIN_MAX: usize = 256;
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{found} at character {at}, expected {expected}")]
-pub struct ParseError {
-    /// The 1-based character position of the error.
-    pub at: usize,
-    pub found: String,
-    pub expected: String,
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parsed {

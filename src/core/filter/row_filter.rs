@@ -11,8 +11,7 @@ use crate::core::filter::input::{Input, Inputs};
 use crate::core::filter::parse::parse;
 use crate::core::filter::type_check::check;
 use crate::core::filter::value_type::ValueType;
-use crate::core::row::change::Row;
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout};
 use crate::core::sql::name::quoted;
 use crate::core::table::schema::{Column, TableSchema};
 

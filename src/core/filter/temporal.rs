@@ -8,7 +8,7 @@ use std::str::FromStr;
 use itertools::Itertools;
 use time::{Date, Month};
 
-use crate::core::row::value::{DateTimeValue, TimeValue};
+use crate::core::row::temporal::{DateTimeValue, TimeValue};
 
 /// Parses `2026-01-31` or `2026-01-31 23:59:59`, with up to six fractional digits; `None` for any other format. The date need
 /// not exist in the calendar.

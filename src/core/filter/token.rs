@@ -6,7 +6,6 @@
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::filter::expr::Exact;
-use crate::core::filter::parse::ParseError;
 use crate::core::schema::cursor::unescaped;
 
 /// Maximum number of digits in an exact number. This fits in 128 bits with headroom for arithmetic.
@@ -186,4 +185,13 @@ impl Reader {
 
 fn is_name(character: char) -> bool {
     character.is_alphanumeric() || character == '_' || character == '$'
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{found} at character {at}, expected {expected}")]
+pub struct ParseError {
+    /// The 1-based character position of the error.
+    pub at: usize,
+    pub found: String,
+    pub expected: String,
 }

@@ -13,9 +13,10 @@ use crate::core::format::json_writer::{JsonWriter, ToJson, java_float};
 use crate::core::format::record::{Record, RecordSource};
 use crate::core::format::spec::{CanalSpec, EnumMode};
 use crate::core::format::table::{RawValues, RecordTable};
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
+use crate::core::sql::name::TableName;
 use crate::core::stream::schema_change::DdlKind;
-use crate::core::table::schema::{ColumnKind, TableName};
+use crate::core::table::schema::ColumnKind;
 
 #[derive(Debug)]
 pub(super) struct CanalEnvelope {

@@ -8,9 +8,12 @@ use crate::core::format::error::FormatError;
 use crate::core::format::geometry::Geometry;
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::temporal::{TemporalKind, TemporalValue};
-use crate::core::row::value::{DateTimeValue, Value, ValueError};
+use crate::core::row::error::ValueError;
+use crate::core::row::temporal::DateTimeValue;
+use crate::core::row::value::Value;
 use crate::core::sql::charset::{Charset, DEVIATIONS};
-use crate::core::table::schema::{Column, ColumnKind, TableName};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{Column, ColumnKind};
 
 /// A value that is not NULL, ready to be written.
 #[derive(Debug)]

@@ -14,8 +14,10 @@ use crate::core::format::spec::{RecordFormat, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::topic::TopicList;
 use crate::core::format::transaction::TransactionEvents;
-use crate::core::row::change::{Change, Row};
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::core::table::transform::ColumnRole;
 
 /// Encodes the rows of a fixed set of tables. A schema change requires a new encoder.

@@ -6,7 +6,7 @@ use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::transaction::{EventOrder, TransactionEvents};
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// A record format, initialized for the encoder's tables.
 pub(super) trait Envelope: Debug + Send + Sync {

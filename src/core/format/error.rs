@@ -1,6 +1,6 @@
 //! Errors in encoding rows as records, with advice for the operator. No error contains row values.
 
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 
 /// A permanent encoding error. The caller must discard the encoder and the records of the open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

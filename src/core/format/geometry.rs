@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// The names of the WKB types 1 to 7.
 const TYPES: [&str; 7] = [

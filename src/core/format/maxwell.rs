@@ -12,9 +12,10 @@ use crate::core::format::json_writer::{JsonWriter, ToJson, compact};
 use crate::core::format::record::{Record, RecordSource, SchemaEvent};
 use crate::core::format::spec::MaxwellSpec;
 use crate::core::format::table::{RawValues, RecordTable, own_key_names};
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
+use crate::core::sql::name::TableName;
 use crate::core::stream::schema_change::DdlKind;
-use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
 #[derive(Debug)]
 pub(super) struct MaxwellEnvelope {

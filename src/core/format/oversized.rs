@@ -7,7 +7,7 @@ use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::record::{Record, RecordSource};
 use crate::core::format::spec::Oversized;
 use crate::core::format::table::RawValues;
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// Values up to this size in bytes are never shortened. This covers every number, date, time and point.
 const KEPT_BYTES: usize = 32;

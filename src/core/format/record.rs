@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::LogAuthor;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::{Ddl, DdlKind};
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 /// The headers of a record, as names and values.
 pub type RecordHeaders = Vec<(&'static str, Bytes)>;

@@ -11,7 +11,7 @@ use crate::core::format::partition::partition_hash;
 use crate::core::format::record::Record;
 use crate::core::format::spec::Oversized;
 use crate::core::format::table::{PartitionRule, RawValues, RecordTable};
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// The size of a shared block in bytes, chosen to hold about a hundred typical records. A block stays allocated until all its
 /// records are dropped.

@@ -10,9 +10,9 @@ use crate::core::format::partition::partition_hash;
 use crate::core::format::record::{FormatWarning, Record};
 use crate::core::format::spec::{ColumnLists, Partitioning, RecordSpec};
 use crate::core::format::topic::TopicList;
-use crate::core::row::change::Row;
-use crate::core::row::layout::RowLayout;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::row::layout::{Row, RowLayout};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 use crate::core::table::transform::ColumnRole;
 
 /// The raw bytes of each column of a row; `None` for NULL.

@@ -5,7 +5,7 @@ use time::{Date, Month, OffsetDateTime};
 use crate::core::filter::temporal::{parse_date_time, parse_time};
 use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::spec::ZeroDates;
-use crate::core::row::value::DateTimeValue;
+use crate::core::row::temporal::DateTimeValue;
 use crate::core::table::schema::ColumnKind;
 
 pub(super) const SECOND_US: i64 = 1_000_000;

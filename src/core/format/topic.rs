@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::format::error::FormatError;
 use crate::core::format::record::{Record, TopicUse};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 
 /// Kafka's limit for the name of a topic, in characters.
 const NAME_LENGTH_MAX: usize = 249;

@@ -4,7 +4,7 @@ use crate::core::ddl::policy::DdlPolicy;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::remedy::Remedy;
 use crate::core::job::spec::JobSpec;
-use crate::core::scope::selection::TableRule;
+use crate::core::scope::rule::TableRule;
 use crate::core::table::schema::TableSchema;
 use crate::core::table::transform::OnDelete;
 

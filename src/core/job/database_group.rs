@@ -9,10 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
+use crate::core::job::database::GROUP_PREFIX;
 use crate::core::job::register::Register;
-
-/// Prefix of a group's name in `host` and in the job table.
-pub(crate) const GROUP_PREFIX: &str = "group:";
 
 /// A database group. A removed group has no members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,17 +4,11 @@
 //! counted in the shared record. The count is approximate. Peers miss each other's moves if they give up at the same moment or
 //! are separated by a partition, and each peer measures the time window with its own wall clock.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, NodeId};
-use crate::core::job::merge::effective_spec;
-use crate::core::job::merge::merge_newest;
-use crate::core::job::record::{Extra, JobRecord, canonical_json};
 use crate::core::job::status::ErrorReport;
-use crate::core::job::update_plan::static_fields;
-use crate::core::stable_hash::hash64;
+use crate::core::job::stored_json::Extra;
 
 /// Maximum number of moves stored per job, at about 400 bytes each. `reschedule.attempts` in a job file may be at most half this
 /// number.
@@ -46,19 +40,6 @@ pub struct RunId {
     pub restart: u64,
     /// Hash of the effective spec, covering only the fields that require a task restart when they change.
     pub work: String,
-}
-
-impl RunId {
-    /// Returns the record's current run, even if the job is held. Returns `None` if the job is purged or has unresolved
-    /// concurrent versions.
-    pub fn new(record: &JobRecord) -> Option<Self> {
-        let (_, entry) = effective_spec(record).filter(|_| record.is_alive())?;
-        Some(Self {
-            incarnation: record.incarnation,
-            restart: record.restart,
-            work: format!("{:016x}", hash64(&[canonical_json(&static_fields(&entry.spec)).as_bytes()])),
-        })
-    }
 }
 
 /// The `reason` of the hold that pauses a job at a conflict.
@@ -112,18 +93,6 @@ impl Move {
     }
 }
 
-/// Returns how many moves of this run were made within the interval before `now_ms`.
-pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: Duration) -> u32 {
-    let since = now_ms.saturating_sub(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX));
-    let counts = |made: &&Move| made.run == *run && made.at_ms > since;
-    u32::try_from(record.moves.iter().filter(counts).count()).unwrap_or(u32::MAX)
-}
-
-/// Merges two lists of moves and keeps the most recent, newest first.
-pub(crate) fn merge_moves(a: &[Move], b: &[Move]) -> Vec<Move> {
-    merge_newest(a, b, MOVES_MAX, |made| made.at_ms)
-}
-
 fn truncate(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         None => text.to_owned(),
@@ -133,12 +102,16 @@ fn truncate(text: &str, chars_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use proptest::prelude::*;
 
     use super::*;
     use crate::core::error_code::ErrorCode;
+    use crate::core::job::merge::{current_run, merge_moves, moves_of};
     use crate::core::job::operations;
     use crate::core::job::policy::{Policy, ReschedulePolicy};
+    use crate::core::job::record::JobRecord;
     use crate::core::ownership::retry::{Retry, RetryAction};
 
     fn run(restart: u64) -> RunId {
@@ -261,7 +234,7 @@ mod tests {
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
         let error = fatal(ErrorCode::DdlPaused, "ALTER TABLE");
-        let cause = Cause::new(RunId::new(&base).expect("runs"), 1, 0, &error);
+        let cause = Cause::new(current_run(&base).expect("runs"), 1, 0, &error);
         let paused = changed(operations::fail(&base, "PEER1322 ALTER TABLE", cause, &mut actor(2)));
         let hold = paused.holds.values().next().expect("a hold");
         assert_eq!((hold.kind.as_str(), hold.reason.as_str()), ("pause", SCHEMA_CHANGE_REASON));
@@ -298,7 +271,7 @@ mod tests {
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
         let error = fatal(ErrorCode::RowConflict, "a row");
-        let cause = Cause::new(RunId::new(&base).expect("runs"), 1, 0, &error);
+        let cause = Cause::new(current_run(&base).expect("runs"), 1, 0, &error);
         let kinds = |record: &JobRecord| {
             let holds = record.holds.values();
             holds

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
+use itertools::Itertools;
+use serde::Serialize;
+use serde_json::{Value, json};
+
 use crate::core::ddl::policy::DdlAction;
 use crate::core::default_value::is_default;
+use crate::core::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression};
 use crate::core::job::spec::{
-    ApplySpec, Compression, ConnectionLimit, Constraint, CopySpec, DatabaseSpec, ExistingTable, JobSpec, LinkSpec, MysqlSink,
-    Preferences, REDACTED, Secret, SinkSpec, SourceSpec, StartPoint, ThreadLimit, TlsMode, address,
+    ApplySpec, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, Preferences,
+    SinkSpec, SourceSpec, StartPoint, ThreadLimit,
 };
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::size::{format_rate, format_size, format_time};
 use crate::core::table::mapping::RowKind;
 use crate::core::wall_time::rfc3339;
-use itertools::Itertools;
-use serde::Serialize;
-use serde_json::{Value, json};
 
 /// Maximum output size. `peer convert` repeats names in its output, so a small input could otherwise produce a huge file. A job
 /// file of this size is rejected anyway.

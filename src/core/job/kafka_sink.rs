@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::choice::choice;
 use crate::core::format::spec::RecordSpec;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 
 /// Batch size, in bytes, that every Kafka version accepts by default.
 pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1_000_000;

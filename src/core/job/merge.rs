@@ -8,19 +8,20 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::core::ids::JobName;
-use crate::core::job::failure::merge_moves;
-use crate::core::job::record::{Dot, Extra, HistoryEntry, PastSpec, canonical_json};
+use crate::core::job::failure::{MOVES_MAX, Move, RunId};
+use crate::core::job::record::{Claim, Dot, HistoryEntry, HoldKind, JobRecord, PastSpec, SpecEntry};
 use crate::core::job::skip;
 use crate::core::job::spec::JobSpec;
+use crate::core::job::stored_json::{Extra, canonical_json};
+use crate::core::job::update_plan::static_fields;
 use crate::core::redactable::Redactable;
-use crate::core::stable_hash::hex256;
-
-pub use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord, SpecEntry};
+use crate::core::stable_hash::{hash64, hex256};
 
 /// Maximum number of history events per job, at about 150 bytes each. Trades record size against history length (a guess).
 pub const HISTORY_MAX: usize = 32;
@@ -329,6 +330,29 @@ pub(crate) fn merge_extra(a: &Extra, b: &Extra) -> Extra {
         }
     }
     joined
+}
+
+/// Returns how many moves of this run were made within the interval before `now_ms`.
+pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: Duration) -> u32 {
+    let since = now_ms.saturating_sub(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX));
+    let counts = |made: &&Move| made.run == *run && made.at_ms > since;
+    u32::try_from(record.moves.iter().filter(counts).count()).unwrap_or(u32::MAX)
+}
+
+/// Merges two lists of moves and keeps the most recent, newest first.
+pub(crate) fn merge_moves(a: &[Move], b: &[Move]) -> Vec<Move> {
+    merge_newest(a, b, MOVES_MAX, |made| made.at_ms)
+}
+
+/// Returns the record's current run, even if the job is held. Returns `None` if the job is purged or has unresolved
+/// concurrent versions.
+pub fn current_run(record: &JobRecord) -> Option<RunId> {
+    let (_, entry) = effective_spec(record).filter(|_| record.is_alive())?;
+    Some(RunId {
+        incarnation: record.incarnation,
+        restart: record.restart,
+        work: format!("{:016x}", hash64(&[canonical_json(&static_fields(&entry.spec)).as_bytes()])),
+    })
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use serde_json::json;
 use super::*;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, Incarnation, JobInstanceId, NodeId};
-use crate::core::job::failure::{Cause, Move, RunId};
-use crate::core::job::operations::{self as operations, Actor, WriteResult};
+use crate::core::job::failure::{Cause, Move};
+use crate::core::job::operations;
+use crate::core::job::operations::{Actor, WriteResult};
 use crate::core::job::status::ErrorReport;
 
 fn actor(id: &str, next: u64) -> Actor {
@@ -122,7 +123,7 @@ fn failed_job_needs_restart_not_resume() {
 /// Returns a failure cause for the record's current run.
 fn cause(record: &JobRecord) -> Cause {
     let error = ErrorReport::fatal(ErrorCode::LoginRefused, "access denied", "check the password");
-    Cause::new(RunId::new(record).expect("runs"), record.version(), 0, &error)
+    Cause::new(current_run(record).expect("runs"), record.version(), 0, &error)
 }
 
 #[test]
@@ -344,7 +345,7 @@ fn play(history: &[Step]) -> [JobRecord; 3] {
             Step::Claim(r, _) => (r, None),
             Step::Move(r, at_ms) => (
                 r,
-                RunId::new(&records[r]).map(|run| {
+                current_run(&records[r]).map(|run| {
                     let made = Move::new(run, NodeId(format!("n{r}")), at_ms, "lost");
                     operations::record_move(&records[r], made)
                 }),
@@ -392,7 +393,7 @@ proptest! {
 fn concurrent_resyncs_are_all_kept() {
     let base = submitted();
     let order = |record: &JobRecord, table: &str, who: &str| {
-        let table = crate::core::table::schema::TableName::new("s", table);
+        let table = crate::core::sql::name::TableName::new("s", table);
         changed(operations::resync(record, &[table], &mut actor(who, 9)))
     };
     let both = merge(&order(&base, "a", "b"), &order(&base, "b", "c"));

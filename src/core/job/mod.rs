@@ -1,6 +1,7 @@
 //! Jobs: the spec that an operator submits, the record that peers share, and the operations on that record.
 
 pub(crate) mod backlog;
+pub mod database;
 pub(crate) mod database_group;
 pub(crate) mod failure;
 pub(crate) mod job_file;
@@ -12,6 +13,7 @@ pub(crate) mod policy;
 pub mod record;
 pub(crate) mod register;
 pub mod remedy;
+pub mod remedy_commands;
 pub mod resolve_request;
 pub(crate) mod setting;
 pub mod skip;
@@ -19,6 +21,7 @@ pub mod spec;
 pub(crate) mod spec_diff;
 pub(crate) mod stages;
 pub mod status;
+pub mod stored_json;
 pub mod task_report;
 pub(crate) mod timeline;
 pub(crate) mod update_plan;

@@ -10,20 +10,22 @@ use serde_json::{Map, Value};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::backlog;
-use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
+use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, SCHEMA_CHANGE_REASON};
 use crate::core::job::merge::{
-    RESYNCS, claim_order, effective_spec, merge_history, merge_past, specs_agree, with_persistent_fields, with_resyncs,
+    RESYNCS, claim_order, current_run, effective_spec, merge_history, merge_moves, merge_past, specs_agree,
+    with_persistent_fields, with_resyncs,
 };
-use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
+use crate::core::job::record::{Claim, Dot, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
+use crate::core::job::stored_json::Extra;
 use crate::core::job::versions::{self, past_specs};
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::TableName;
 
 /// The author of an operation: its identity, its next unused counter, and display information.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -300,7 +302,7 @@ pub fn fail(
     cause: Cause,
     actor: &mut Actor,
 ) -> Result<WriteResult, OperationError> {
-    if RunId::new(&require_live(record)?).as_ref() != Some(&cause.run) {
+    if current_run(&require_live(record)?).as_ref() != Some(&cause.run) {
         return Ok(WriteResult::Unchanged);
     }
     let (kind, reason) = match cause.error.code {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::core::default_value::is_default;
 use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
@@ -16,12 +16,10 @@ use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkStatus;
+use crate::core::job::stored_json::Extra;
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::ALL_TABLES;
 use crate::core::stable_hash::hash64;
-
-/// Unknown fields, written by a newer version and preserved unchanged.
-pub type Extra = Map<String, Value>;
 
 /// Identifies one event by its actor and that actor's counter. Formatted as `actor:counter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -428,16 +426,10 @@ impl JobRecord {
     }
 }
 
-/// Returns JSON with sorted keys and no spaces: equal values give equal text in every build.
-pub fn canonical_json(value: &impl Serialize) -> String {
-    let mut value = serde_json::to_value(value).expect("records hold only JSON values and text keys");
-    value.sort_all_objects();
-    value.to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::job::stored_json::canonical_json;
 
     #[test]
     fn unknown_fields_survive_at_every_level() {

@@ -10,7 +10,8 @@ use serde_json::json;
 
 use crate::core::ids::{Incarnation, JobName};
 use crate::core::job::merge::merge_extra;
-use crate::core::job::record::{Extra, JobRecord};
+use crate::core::job::record::JobRecord;
+use crate::core::job::stored_json::Extra;
 
 pub(crate) trait Register: Serialize + DeserializeOwned {
     const FIELD: &'static str;

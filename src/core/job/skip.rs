@@ -10,7 +10,7 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::core::default_value::is_default;
-use crate::core::job::record::{Extra, canonical_json};
+use crate::core::job::stored_json::{Extra, canonical_json};
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};

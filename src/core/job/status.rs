@@ -16,7 +16,7 @@ use crate::core::job::remedy::Remedy;
 use crate::core::link::wait_clock::WaitTime;
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::verify::continuous::ContinuousReport;
 

@@ -9,8 +9,9 @@ use itertools::Itertools;
 use serde_json::Value;
 
 use crate::core::job::merge::effective_spec;
-use crate::core::job::record::{Dot, HistoryEntry, JobRecord, PastSpec, SpecEntry, canonical_json};
+use crate::core::job::record::{Dot, HistoryEntry, JobRecord, PastSpec, SpecEntry};
 use crate::core::job::spec_diff::differences;
+use crate::core::job::stored_json::canonical_json;
 
 /// Maximum size of a replaced spec that is kept for `revert`, enough for about 400 tables. The limit is needed because a job's
 /// record may hold six such specs and must fit in 256 KiB.

@@ -4,7 +4,7 @@
 //! All lengths are checked, so corrupt bytes produce an error. The format is the server's `Json_diff_vector` (sql/json_diff.cc).
 
 use crate::core::json::tree::JsonTree;
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonOperation {

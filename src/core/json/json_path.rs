@@ -3,8 +3,8 @@
 //! Used by row filters (`core::filter::row_filter`). Only member names and array indexes are supported; wildcards, ranges and
 //! `last` are not.
 
+use crate::core::row::error::ValueError;
 use crate::core::row::jsonb::{self, Container, DEPTH_MAX, kinds};
-use crate::core::row::value::ValueError;
 use crate::core::schema::server::ServerVersion;
 
 /// Maximum size of a number in a binary JSON document, in bytes.

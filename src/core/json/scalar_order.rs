@@ -5,7 +5,7 @@
 //! searches avoid that cost: one for array elements (`$**[*]`) and one for object members (`$**.*`). Each search visits the
 //! containers in the order in which they begin, and lists a container's direct children before anything nested deeper.
 
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// Separates the type letters of array elements from those of object members.
 pub(crate) const PARTS_MARK: u8 = b'|';

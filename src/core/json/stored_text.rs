@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use crate::core::row::error::ValueError;
 use crate::core::row::jsonb::{self, DEPTH_MAX};
-use crate::core::row::value::ValueError;
 use crate::core::table::schema::{Column, ColumnKind};
 
 /// First byte of a JSON value whose remaining bytes are text read from such a server. No binary document begins with it.

@@ -6,8 +6,8 @@
 
 use crate::core::json::scalar_order::{PARTS_MARK, in_text_order};
 use crate::core::json::tree::{JsonTree, decimal_value};
+use crate::core::row::error::ValueError;
 use crate::core::row::jsonb::{DEPTH_MAX, TYPE_DATE, TYPE_DATETIME, TYPE_DECIMAL, TYPE_TIME, TYPE_TIMESTAMP};
-use crate::core::row::value::ValueError;
 
 /// The letter for each scalar `JSON_TYPE`. `BLOB`, `BIT` and all other types use `OPAQUE_CODE`.
 pub const TYPE_CODES: [(&str, char); 11] = [

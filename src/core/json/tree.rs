@@ -5,8 +5,8 @@
 //! in-place updates and stores decimals with more digits than they need.
 
 use crate::core::row::decimal;
+use crate::core::row::error::ValueError;
 use crate::core::row::jsonb::{self, Container, DEPTH_MAX, TYPE_DECIMAL, kinds};
-use crate::core::row::value::ValueError;
 
 /// Maximum size in bytes of a container that uses two-byte offsets.
 const SMALL_MAX: usize = u16::MAX as usize;

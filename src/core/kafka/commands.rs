@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::job::database::address;
 use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::spec::address;
 
 pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];

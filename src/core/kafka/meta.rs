@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::{Epoch, Seq};
 use crate::core::kafka::fence::FenceRecord;
 use crate::core::scope::job_scope::JobScope;
-use crate::core::sql::name::quoted;
+use crate::core::sql::name::{TableName, quoted};
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::TableName;
 
 /// The key of the marker record that a new owner writes in order to find the end of the topic. The record's value is the
 /// transactional id and a random number.

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{SchemaId, TableSchema};
 
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCounts(BTreeMap<SchemaId, Count>);

@@ -10,11 +10,12 @@ use crate::core::fault::Fault;
 use crate::core::schema::change::TableChange;
 use crate::core::schema::safety::{Circumstances, row_risk};
 use crate::core::scope::selector::TableSelector;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::{CopyRow, ExistingRowsAction, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement, key_differs};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::reshape;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 /// Returns the progress after a schema change, and the tables that must be copied again.
 ///

@@ -14,12 +14,10 @@ use crate::core::ids::{Epoch, NodeId};
 use crate::core::job::record::Claim;
 use crate::core::ownership::announced_restart::AnnouncedRestart;
 use crate::core::ownership::first_sync::FirstSync;
+use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
 use crate::core::ownership::nomination_pause::NominationPause;
 use crate::core::ownership::retry::{Retry, RetryAction, RetryStatus};
 use crate::core::redactable::Redactable;
-
-pub use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
-pub use crate::core::ownership::nomination_pause::HOLD;
 
 /// How long a vanished owner must show no sign of life before its sink is taken over (docs/algorithms/ownership.md).
 pub const PROTECTION: Duration = Duration::from_secs(3);

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::glob::matches_glob;
 use crate::core::ids::NodeId;
-use crate::core::job::spec::{Constraint, JobSpec, Secret, Task, address};
+use crate::core::job::database::{Secret, address};
+use crate::core::job::spec::{Constraint, JobSpec, Task};
 use crate::core::member::{Attributes, Member, MemberState};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
 use crate::core::placement::preference::Scorer;

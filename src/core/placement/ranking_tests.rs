@@ -1,9 +1,9 @@
 //! Tests of eligibility, ranking order, and the reasons given for ineligible peers.
 
 use super::*;
+use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
 use crate::core::job::spec::{
-    ApplySpec, Compression, DatabaseSpec, LinkSpec, MysqlSink, Preferences, Secret, SinkSpec, SinkTaskSpec, SourceSpec,
-    StartPoint, TlsMode,
+    ApplySpec, Compression, LinkSpec, MysqlSink, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, StartPoint,
 };
 use crate::core::member::TaskCounts;
 use crate::core::scope::selection::Selection;

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::core::backoff::Backoff;
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec, address};
+use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::placement::attribute_name::reach_address;
 
 /// How long a database counts as reachable after a successful probe. A shorter time is more accurate, but lets a brief outage

@@ -5,7 +5,7 @@
 use crate::core::resync::ownership::{OtherWriters, TableOwnership};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
-use crate::core::schema::compare::{Likeness, column_likeness, index_likeness};
+use crate::core::schema::compare::{Likeness, column_likeness, have_same_partitions, index_likeness};
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::index::Index;
 use crate::core::scope::online_tool::is_helper_table;
@@ -163,7 +163,7 @@ pub(crate) fn alignment(
     after
         .checks
         .retain(|check| before.checks.contains(check) || current.checks.iter().all(|own| own.name != check.name));
-    if after.has_partitions_of(current) {
+    if have_same_partitions(&after, current) {
         before.partitioning.clone_from(&after.partitioning);
     }
     (before, after)

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 
 use crate::core::resync::row_hasher::bucket_of;
-use crate::core::row::change::Row;
-use crate::core::row::image::{bitmap, is_set};
+use crate::core::row::image::bitmap;
+use crate::core::row::layout::{Row, is_set};
 use crate::core::stream::resync_step::RowHash;
 
 /// The number of buckets of a table that does not fit in memory. Its summary takes 512 KiB.

@@ -7,8 +7,7 @@ use twox_hash::XxHash64;
 
 use crate::core::json::stored_text::{self, VERBATIM};
 use crate::core::json::tree;
-use crate::core::row::change::Row;
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout};
 use crate::core::stream::resync_step::RowHash;
 use crate::core::table::schema::TableSchema;
 

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::core::resync::row_hasher::bucket_of;
-use crate::core::row::image::{bitmap, is_set};
+use crate::core::row::image::bitmap;
+use crate::core::row::layout::is_set;
 use crate::core::stream::resync_step::RowHash;
 
 /// Compares the target's rows with a summary.

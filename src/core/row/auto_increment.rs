@@ -5,8 +5,7 @@
 //! deleted again, by `core::copy::table_copy` for changes during a copy, and by `mysql::sink::tables::counters`, which sets
 //! the counter. Values that no committed row ever had are not replicated.
 
-use crate::core::row::change::Row;
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout};
 use crate::core::row::value::Value;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 

@@ -13,8 +13,8 @@ use crate::core::row::image::PartialRow;
 use crate::core::row::key::KeyOrder;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::schema::constraint::{ForeignKey, ReferenceAction};
-use crate::core::sql::name::has_name;
-use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
+use crate::core::sql::name::{TableName, has_name};
+use crate::core::table::schema::{Cascade, SchemaId, TableSchema};
 
 /// The cascade relationships among the tables of a job.
 #[derive(Clone, Debug, Default)]

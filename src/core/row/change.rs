@@ -1,30 +1,10 @@
 //! A row, its key, and a change of one row.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::image::PartialRow;
+use crate::core::row::layout::Row;
 use crate::core::table::schema::SchemaId;
-
-/// One row image: null bitmap of all columns, then the binlog encoding of each value that is not NULL, in ordinal order.
-///
-/// The bytes are the same as in a FULL image of a rows event, without the columns-present bitmap. As in the binlog, CHAR has
-/// no trailing spaces and BINARY has no trailing zero bytes. `core::row::layout` decodes the image.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Row(pub Bytes);
-
-impl Row {
-    /// Returns the row's size in memory, in bytes, including an allowance for the collections that hold it.
-    pub fn memory_bytes(&self) -> u64 {
-        self.0.len() as u64 + 48
-    }
-
-    /// Copies the row into its own allocation. A row from the stream is a slice that keeps its whole event in memory.
-    #[must_use]
-    pub fn detached(&self) -> Self {
-        Self(Bytes::copy_from_slice(&self.0))
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {

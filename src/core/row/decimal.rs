@@ -6,7 +6,7 @@
 
 use std::iter::{once, repeat_n};
 
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 /// Digits held by the four bytes of a full group.
 const GROUP_DIGITS: u8 = 9;

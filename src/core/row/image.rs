@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::core::row::change::Row;
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout, is_set};
 
 /// The first byte of a JSON value that holds a partial update instead of a document. No document begins with this byte.
 pub const JSON_CHANGES: u8 = 0xFD;
@@ -20,11 +19,6 @@ pub struct PartialRow {
     /// A bitmap with one bit per column, least significant bit first, that marks the known columns. One extra bit after the
     /// last column is set if the change also assigned columns that the job does not replicate.
     pub present: Bytes,
-}
-
-/// Returns a bit of a column bitmap; false past the end of the bitmap.
-pub fn is_set(bits: &[u8], column: usize) -> bool {
-    bits.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
 }
 
 pub fn bitmap(columns: usize, is_in: impl Fn(usize) -> bool) -> Bytes {

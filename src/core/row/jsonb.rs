@@ -8,7 +8,8 @@
 use std::fmt::Write as _;
 
 use crate::core::row::decimal;
-use crate::core::row::value::{DateTimeValue, TimeValue, ValueError, packed_date_time, packed_time};
+use crate::core::row::error::ValueError;
+use crate::core::row::temporal::{DateTimeValue, TimeValue, packed_date_time, packed_time};
 use crate::core::schema::server::ServerVersion;
 
 /// The server's own limit of nesting.

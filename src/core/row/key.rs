@@ -5,8 +5,8 @@
 
 use std::cmp::Ordering;
 
-use crate::core::row::change::{Key, Row};
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::change::Key;
+use crate::core::row::layout::{Row, RowError, RowLayout};
 use crate::core::row::value::{little_endian, signed_little_endian};
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::core::table::transform::ColumnRole;
@@ -104,7 +104,8 @@ mod tests {
 
     use super::*;
     use crate::core::row::layout::tests::{any_kind, table_of};
-    use crate::core::row::value::{DateTimeValue, TimeValue, Value};
+    use crate::core::row::temporal::{DateTimeValue, TimeValue};
+    use crate::core::row::value::Value;
     use crate::core::table::schema::Storage;
 
     fn orderable() -> impl Strategy<Value = ColumnKind> {

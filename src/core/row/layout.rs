@@ -4,10 +4,8 @@
 //! ends, and the chunk reader uses it to build rows. Key extraction and the applier use it too. Values are interpreted in
 //! `core::row::value`.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::core::row::change::Row;
-use crate::core::row::image::is_set;
 use crate::core::table::schema::{ColumnKind, Storage, TableSchema};
 
 /// The bytes are not a valid row of this table, or the values cannot form one. Nothing was changed, but a stream that contains
@@ -276,12 +274,38 @@ fn put_value(row: &mut BytesMut, storage: Storage, value: &[u8], column: usize) 
     Ok(())
 }
 
+/// One row image: null bitmap of all columns, then the binlog encoding of each value that is not NULL, in ordinal order.
+///
+/// The bytes are the same as in a FULL image of a rows event, without the columns-present bitmap. As in the binlog, CHAR has
+/// no trailing spaces and BINARY has no trailing zero bytes. `core::row::layout` decodes the image.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Row(pub Bytes);
+
+impl Row {
+    /// Returns the row's size in memory, in bytes, including an allowance for the collections that hold it.
+    pub fn memory_bytes(&self) -> u64 {
+        self.0.len() as u64 + 48
+    }
+
+    /// Copies the row into its own allocation. A row from the stream is a slice that keeps its whole event in memory.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
+}
+
+/// Returns a bit of a column bitmap; false past the end of the bitmap.
+pub fn is_set(bits: &[u8], column: usize) -> bool {
+    bits.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::table::schema::{Column, TableName};
+    use crate::core::sql::name::TableName;
+    use crate::core::table::schema::Column;
 
     /// Returns a table with these columns. The first `key` columns form its primary key.
     pub(crate) fn table_of(kinds: Vec<ColumnKind>, key: usize) -> TableSchema {

@@ -83,7 +83,7 @@ impl MinimalImages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::change::Row;
+    use crate::core::row::layout::Row;
     use crate::core::row::layout::tests::table_of;
     use crate::core::table::schema::{ColumnKind, SchemaId};
 

@@ -4,19 +4,21 @@
 //! new and moved columns by the new names, and finally rebuilds the indexes (`prepare_fields_and_keys` in sql/sql_table.cc). CREATE
 //! TABLE is treated as an alteration of an empty table.
 
-use super::change::ChangeIntent;
-use super::collation::{CharsetClause, SqlCollation};
-use super::column::{ColumnClause, ColumnDefault, ColumnDefinition};
-use super::constraint::{Additions, ForeignKey};
-use super::cursor::Cursor;
-use super::data_type::DataType;
-use super::index::{Index, IndexKind, IndexOrigin, PRIMARY, add_indexes};
-use super::options::Options;
-use super::partition::Partitioning;
-use super::server::{Family, ServerVersion};
-use super::session::sql_mode;
-use super::table::{INNODB, StatementContext, TableDefinition};
-use super::{Result, Unsupported, unsupported};
+use crate::core::schema::additions::Additions;
+use crate::core::schema::collation::{CharsetClause, SqlCollation};
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::column_clause::ColumnClause;
+use crate::core::schema::constraint::ForeignKey;
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::index::{Index, IndexKind, IndexOrigin, PRIMARY, add_indexes};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::schema::options::Options;
+use crate::core::schema::partition::Partitioning;
+use crate::core::schema::server::{Family, ServerVersion};
+use crate::core::schema::session::sql_mode;
+use crate::core::schema::table::{INNODB, StatementContext, TableDefinition};
+use crate::core::schema::{Result, Unsupported, unsupported};
 use crate::core::sql::name::{has_name, is_same_name};
 
 /// The engines that a statement may name, with the name that the server prints. Their tables hold their own rows.

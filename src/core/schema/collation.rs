@@ -6,10 +6,10 @@
 use std::fmt;
 use std::sync::LazyLock;
 
-use super::cursor::Cursor;
-use super::server::ServerVersion;
-use super::session::DdlSession;
-use super::{Result, Unsupported, unsupported};
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::session::DdlSession;
+use crate::core::schema::{Result, Unsupported, unsupported};
 use crate::core::sql::charset::Charset;
 
 /// Collations 1 to 99.

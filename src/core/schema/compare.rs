@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use super::column::{ColumnDefault, ColumnDefinition};
-use super::constraint::CheckConstraint;
-use super::data_type::DataType;
-use super::expression::{Expression, Term};
-use super::index::{Index, KeyPart, KeyValue};
-use super::literal::Literal;
-use super::partition::Partitioning;
-use super::session::DdlSession;
-use super::table::TableDefinition;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::constraint::CheckConstraint;
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::expression::{Expression, Term};
+use crate::core::schema::index::{Index, KeyPart, KeyValue};
+use crate::core::schema::literal::Literal;
+use crate::core::schema::partition::Partitioning;
+use crate::core::schema::session::DdlSession;
+use crate::core::schema::table::TableDefinition;
 use crate::core::sql::name::is_same_name;
 
 /// The order is such that the likeness of a whole is the maximum of that of its parts.
@@ -370,4 +370,10 @@ fn partition_likeness(own: &Partitioning, other: &Partitioning) -> Likeness {
     of_method
         .max(of_partitions)
         .max(Likeness::of(own.method.kind == other.method.kind))
+}
+
+/// Whether both tables have the same partitions, as far as their definitions show.
+pub fn have_same_partitions(left: &TableDefinition, right: &TableDefinition) -> bool {
+    let mut found = differences(left, right).into_iter();
+    !found.any(|found| found.part == TablePart::Partitioning && found.kind != Discrepancy::Undecided)
 }

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::session::DdlSession;
-use super::{Result, Unsupported, unsupported};
+use crate::core::schema::session::DdlSession;
+use crate::core::schema::{Result, Unsupported, unsupported};
 use crate::core::sql::name::TableName;
 use crate::core::sql::token::{FOREIGN, SqlToken, characters, spanned};
 

@@ -2,11 +2,11 @@
 
 use itertools::Itertools;
 
-use super::collation::SqlCollation;
-use super::cursor::Cursor;
-use super::literal::Literal;
-use super::session::sql_mode;
-use super::{Result, unsupported};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::literal::Literal;
+use crate::core::schema::session::sql_mode;
+use crate::core::schema::{Result, unsupported};
 
 /// FLOAT(p) with a greater precision is a DOUBLE.
 const FLOAT_BITS_MAX: u32 = 24;

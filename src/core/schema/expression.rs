@@ -7,12 +7,12 @@ use std::fmt;
 
 use itertools::Itertools;
 
-use super::collation::SqlCollation;
-use super::cursor::Cursor;
-use super::literal::Literal;
-use super::server::ServerVersion;
-use super::session::{DdlSession, sql_mode};
-use super::{Result, unsupported};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::literal::Literal;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::session::{DdlSession, sql_mode};
+use crate::core::schema::{Result, unsupported};
 use crate::core::sql::name::{TableName, is_same_name, quoted};
 
 /// Maximum nesting of parentheses, which bounds the recursion of all functions here.

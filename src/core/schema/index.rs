@@ -2,13 +2,13 @@
 
 use itertools::Itertools;
 
-use super::column::ColumnDefinition;
-use super::cursor::Cursor;
-use super::data_type::DataType;
-use super::expression::Expression;
-use super::options::Options;
-use super::server::{Family, ServerVersion};
-use super::{Result, Unsupported, unsupported};
+use crate::core::schema::column::ColumnDefinition;
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::expression::Expression;
+use crate::core::schema::options::Options;
+use crate::core::schema::server::{Family, ServerVersion};
+use crate::core::schema::{Result, Unsupported, unsupported};
 use crate::core::sql::name::{is_same_name, quoted};
 
 pub const PRIMARY: &str = "PRIMARY";
@@ -192,7 +192,7 @@ impl Index {
                 column.is_nullable = false;
                 column
                     .default
-                    .take_if(|default| *default == super::column::ColumnDefault::Null);
+                    .take_if(|default| *default == crate::core::schema::column::ColumnDefault::Null);
             }
             match (&column.data_type, column.length()) {
                 _ if self.kind > IndexKind::Plain => part.prefix = None,

@@ -10,23 +10,28 @@
 //!
 //! [`safety::row_risk`] decides whether a change gives the same rows on two servers.
 
+pub mod additions;
 mod alter;
 pub mod change;
 pub mod collation;
 pub mod column;
+pub mod column_clause;
 pub mod compare;
 pub mod constraint;
 pub(crate) mod cursor;
 pub mod data_type;
 pub mod expression;
 pub mod index;
+pub mod intent;
 pub mod literal;
 pub mod options;
+pub mod parse;
 pub mod partition;
 pub mod printed;
 pub mod safety;
 pub mod server;
 pub mod session;
+pub mod stored_value;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,9 @@
 //! The options of a table, column, index or partition that affect only storage or documentation.
 
-use super::cursor::{Cursor, unescaped};
-use super::literal::quoted_text;
-use super::server::ServerVersion;
-use super::{Result, unsupported};
+use crate::core::schema::cursor::{Cursor, unescaped};
+use crate::core::schema::literal::quoted_text;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::{Result, unsupported};
 use crate::core::sql::name::quoted;
 
 /// The servers that accept an option for an InnoDB table.

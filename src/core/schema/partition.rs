@@ -4,11 +4,11 @@ use std::iter::once;
 
 use itertools::Itertools;
 
-use super::change::ChangeIntent;
-use super::cursor::Cursor;
-use super::expression::{Expression, Term};
-use super::options::Options;
-use super::{Result, Unsupported, unsupported};
+use crate::core::schema::cursor::Cursor;
+use crate::core::schema::expression::{Expression, Term};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::schema::options::Options;
+use crate::core::schema::{Result, Unsupported, unsupported};
 use crate::core::sql::name::{has_name, is_same_name, quoted};
 
 /// No server allows more partitions.

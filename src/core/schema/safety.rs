@@ -4,16 +4,16 @@
 
 use std::collections::BTreeSet;
 
-use super::change::TableChange;
-use super::column::{ColumnDefault, ColumnDefinition};
-use super::compare::{Likeness, expression_likeness, plain_default};
-use super::data_type::{DataType, Sign};
-use super::expression::{Expression, Term};
-use super::index::{Index, KeyValue};
-use super::literal::Literal;
-use super::server::ServerVersion;
-use super::session::{DdlSession, sql_mode};
-use super::table::TableDefinition;
+use crate::core::schema::change::TableChange;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::compare::{Likeness, expression_likeness, plain_default};
+use crate::core::schema::data_type::{DataType, Sign};
+use crate::core::schema::expression::{Expression, Term};
+use crate::core::schema::index::{Index, KeyValue};
+use crate::core::schema::literal::Literal;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::session::{DdlSession, sql_mode};
+use crate::core::schema::table::TableDefinition;
 use crate::core::sql::name::has_name;
 
 /// Operators and functions that give the same result on all servers.
@@ -354,7 +354,7 @@ impl Judge<'_> {
 
     fn partitions_alike(&self) -> bool {
         let before = self.change.before;
-        let is_alike = |partitioning: &super::partition::Partitioning| {
+        let is_alike = |partitioning: &crate::core::schema::partition::Partitioning| {
             let is_hashed_by_key = [&partitioning.method]
                 .into_iter()
                 .chain(&partitioning.submethod)

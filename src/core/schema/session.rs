@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::server::ServerVersion;
+use crate::core::schema::server::ServerVersion;
 use crate::core::sql::token::ParseMode;
 
 /// The client collation that is assumed if the binlog event names none: utf8mb4_0900_ai_ci. It is only a fallback, because

@@ -2,24 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::alter::AlterClauses;
-use super::change::ChangeIntent;
-use super::collation::SqlCollation;
-use super::column::{ColumnDefault, ColumnDefinition};
-use super::compare::{Discrepancy, TablePart, differences};
-use super::constraint::{CheckConstraint, ForeignKey, Period};
-use super::cursor::Cursor;
-use super::data_type::DataType;
-use super::expression::Expression;
-use super::index::{Index, IndexKind, IndexOrigin, KeyValue};
-use super::options::Options;
-use super::partition::Partitioning;
-use super::server::ServerVersion;
-use super::session::DdlSession;
-use super::{Result, unsupported};
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::constraint::{CheckConstraint, ForeignKey, Period};
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::expression::Expression;
+use crate::core::schema::index::{Index, IndexOrigin, KeyValue};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::schema::options::Options;
+use crate::core::schema::partition::Partitioning;
+use crate::core::schema::server::ServerVersion;
+use crate::core::schema::session::DdlSession;
+use crate::core::schema::{Result, unsupported};
 use crate::core::sql::name::{TableName, has_name, is_same_name, quoted};
-use crate::core::sql::token::Escapes;
-use crate::core::sql::versioned_comment::executed_by_mariadb;
 
 pub(super) const INNODB: &str = "InnoDB";
 
@@ -78,90 +73,6 @@ impl From<TableDefinition> for String {
             format!(" VERSION {}", table.server.number)
         };
         format!("CREATE{family}{version} TABLE `t` {}", table.body_sql("", origin))
-    }
-}
-
-/// Also accepts the output of `SHOW CREATE TABLE`. An unqualified parent table gets an empty schema.
-impl TryFrom<String> for TableDefinition {
-    type Error = super::Unsupported;
-
-    fn try_from(text: String) -> Result<Self> {
-        if text.is_empty() {
-            Ok(Self::default())
-        } else {
-            Self::parse(&text, "")
-        }
-    }
-}
-
-/// Parsing and applying statements.
-impl TableDefinition {
-    /// Parses the output of `SHOW CREATE TABLE` for a table in `schema`, as printed in a UTC session with an empty `sql_mode`.
-    ///
-    /// # Errors
-    /// The text is not exactly one table definition, or has a feature that this module does not know.
-    pub fn parse(text: &str, schema: &str) -> Result<Self> {
-        let session = DdlSession {
-            server: ServerVersion::mysql(u32::MAX),
-            default_schema: schema.into(),
-            ..DdlSession::default()
-        };
-        let text = executed_by_mariadb(text, Escapes::Strings);
-        let mut cursor = Cursor::new(text.as_bytes(), &session)?;
-        cursor.is_printed = true;
-        let context = StatementContext {
-            text: text.as_bytes(),
-            session: &session,
-            table: &TableName::new(schema, ""),
-            schema_collation: &SqlCollation::default(),
-            current_indexes: &[],
-        };
-        AlterClauses::create(&mut cursor, context)
-    }
-
-    /// Like `parse`, for the text that `server` has just printed.
-    ///
-    /// # Errors
-    /// Same as `parse`.
-    pub fn from_server(text: &str, schema: &str, server: ServerVersion) -> Result<Self> {
-        let mut table = Self::parse(text, schema)?;
-        table.server = server;
-        for index in table.indexes.iter_mut().filter(|index| index.kind == IndexKind::Plain) {
-            let is_for = |key: &ForeignKey| index.parts == Index::on(IndexKind::Plain, &key.columns).parts;
-            if table.foreign_keys.iter().any(is_for) {
-                index.origin = IndexOrigin::Unknown;
-            }
-        }
-        Ok(table)
-    }
-
-    /// Interprets a CREATE TABLE that has its own column list. CREATE … SELECT is logged in that form.
-    ///
-    /// # Errors
-    /// The result is not known for certain.
-    pub fn create(context: StatementContext<'_>) -> Result<Self> {
-        AlterClauses::create(&mut Cursor::new(context.text, context.session)?, context)
-    }
-
-    /// Returns the table that `CREATE TABLE name LIKE` this table gives.
-    pub fn create_like(&self, name: &str) -> Self {
-        let mut table = Self {
-            foreign_keys: Vec::new(),
-            counter: None,
-            ..self.clone()
-        };
-        for (number, check) in (1..).zip(&mut table.checks).filter(|_| !self.server.is_mariadb()) {
-            check.name = format!("{name}_chk_{number}");
-        }
-        table
-    }
-
-    /// Interprets ALTER TABLE, CREATE INDEX or DROP INDEX. A new name for the table is ignored.
-    ///
-    /// # Errors
-    /// The result is not known for certain.
-    pub fn alter(&self, context: StatementContext<'_>) -> Result<(Self, ChangeIntent)> {
-        AlterClauses::alter(self, &mut Cursor::new(context.text, context.session)?, context)
     }
 }
 
@@ -274,12 +185,6 @@ impl TableDefinition {
         self.columns.iter().filter(is_zoned)
     }
 
-    /// Whether both tables have the same partitions, as far as their definitions show.
-    pub fn has_partitions_of(&self, other: &Self) -> bool {
-        let mut found = differences(self, other).into_iter();
-        !found.any(|found| found.part == TablePart::Partitioning && found.kind != Discrepancy::Undecided)
-    }
-
     /// The largest key part that the table's engine allows, in bytes.
     pub(super) fn key_bytes_max(&self) -> u32 {
         match (self.engine.as_deref(), self.options.get("ROW_FORMAT")) {
@@ -335,7 +240,7 @@ impl TableDefinition {
     pub fn prefix_checks(&mut self, table: &str) {
         let prefix = format!("{table}_chk_");
         for check in self.checks.iter_mut().filter(|check| !check.name.starts_with(&prefix)) {
-            check.name = super::translate::check_name(table, &check.name);
+            check.name = crate::core::schema::constraint::check_name(table, &check.name);
         }
     }
 
@@ -376,7 +281,7 @@ impl TableDefinition {
     pub fn make_plain(&mut self, names: &[String]) {
         for column in self.columns.iter_mut().filter(|column| has_name(names, &column.name)) {
             if column.generated.take().is_some() && column.is_nullable {
-                column.default = Some(super::column::ColumnDefault::Null);
+                column.default = Some(crate::core::schema::column::ColumnDefault::Null);
             }
         }
     }

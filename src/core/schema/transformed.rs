@@ -1,11 +1,11 @@
 //! How transforms change a table's definition (docs/algorithms/transforms.md#definition).
 
-use super::TableDefinition;
-use super::collation::SqlCollation;
-use super::column::{ColumnDefault, ColumnDefinition};
-use super::data_type::{DataType, Sign};
-use super::expression::Expression;
-use super::index::{Index, IndexKind, KeyValue};
+use crate::core::schema::TableDefinition;
+use crate::core::schema::collation::SqlCollation;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::data_type::{DataType, Sign};
+use crate::core::schema::expression::Expression;
+use crate::core::schema::index::{Index, IndexKind, KeyValue};
 use crate::core::sql::name::is_same_name;
 
 /// Hexadecimal digits in an HMAC-SHA256.

@@ -3,21 +3,17 @@
 //! The result stores the same rows. What only affects speed or presentation is adapted or left out, with a note. What changes the
 //! values that the table computes or accepts is refused if the target has no equivalent.
 
-use super::column::{ColumnDefault, ColumnDefinition};
-use super::compare::plain_default;
-use super::constraint::CheckConstraint;
-use super::data_type::DataType;
-use super::expression::Expression;
-use super::index::{Index, IndexKind, IndexOrigin, add_indexes};
-use super::literal::Literal;
-use super::partition::Partitioning;
-use super::server::{Family, ServerVersion};
-use super::session::DdlSession;
-use super::table::TableDefinition;
-use crate::core::stable_hash::hash64;
-
-/// Maximum length of a constraint's name, in characters.
-const NAME_MAX: usize = 64;
+use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
+use crate::core::schema::compare::plain_default;
+use crate::core::schema::constraint::{CheckConstraint, check_name};
+use crate::core::schema::data_type::DataType;
+use crate::core::schema::expression::Expression;
+use crate::core::schema::index::{Index, IndexKind, IndexOrigin, add_indexes};
+use crate::core::schema::literal::Literal;
+use crate::core::schema::partition::Partitioning;
+use crate::core::schema::server::{Family, ServerVersion};
+use crate::core::schema::session::DdlSession;
+use crate::core::schema::table::TableDefinition;
 
 /// The largest key that InnoDB allows, in bytes.
 const KEY_BYTES_MAX: u32 = 3072;
@@ -74,16 +70,6 @@ pub fn for_target(table: &TableDefinition, name: &str, target: ServerVersion) ->
     }
 }
 
-/// Returns a name for a check of this table that is unique in the schema.
-pub(super) fn check_name(table: &str, suffix: &str) -> String {
-    let whole = format!("{table}_chk_{suffix}");
-    if whole.chars().count() <= NAME_MAX {
-        whole
-    } else {
-        format!("chk_{:x}", hash64(&[whole.as_bytes()]))
-    }
-}
-
 struct Translator<'a> {
     source: &'a TableDefinition,
     target: ServerVersion,
@@ -133,7 +119,7 @@ impl Translator<'_> {
     fn store_as_binary(&mut self, column: &mut ColumnDefinition, length: u32) {
         let is_uuid = column.data_type == DataType::Uuid;
         column.data_type = DataType::Char(length);
-        column.collation = super::collation::SqlCollation::named("binary").ok();
+        column.collation = crate::core::schema::collation::SqlCollation::named("binary").ok();
         let default = match column.default.take() {
             Some(ColumnDefault::Expression(call)) if is_uuid => Some(ColumnDefault::Expression(call.passed_to("uuid_to_bin"))),
             Some(ColumnDefault::Expression(call)) => Some(ColumnDefault::Expression(call.passed_to("inet6_aton"))),

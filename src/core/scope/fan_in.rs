@@ -14,7 +14,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::expr::{Comparison, Expr};
 use crate::core::filter::parse::parse;
-use crate::core::scope::selection::SelectedTable;
+use crate::core::scope::rule::SelectedTable;
 use crate::core::table::schema::TableSchema;
 use crate::core::table::transform::{Constant, Transforms};
 

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::scope::selection::{FormerSelection, SelectedTable, Selection, TablePattern, choose_one};
+use crate::core::scope::pattern::TablePattern;
+use crate::core::scope::rule::SelectedTable;
+use crate::core::scope::selection::{FormerSelection, Selection, choose_one};
 use crate::core::scope::selector::TableSelector;
+use crate::core::sql::name::TableName;
 use crate::core::stable_hash::hash64;
-use crate::core::table::schema::TableName;
 use crate::core::table::transform::Mask;
 
 /// The key in `resyncs` of the request for all tables. No table has this name, or one of the next three.
@@ -243,7 +245,8 @@ fn has_same_mapping(a: &SelectedTable, b: &SelectedTable) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::scope::selection::{NamePattern, TablePattern, TableRule};
+    use crate::core::scope::pattern::{NamePattern, TablePattern};
+    use crate::core::scope::rule::TableRule;
     use crate::core::table::mapping::RowKind;
 
     fn rule(table: &str) -> TableRule {

@@ -4,8 +4,8 @@
 
 use regex::{Captures, Regex};
 
-use crate::core::scope::selection::{NamePattern, Renaming, TablePattern};
-use crate::core::table::schema::TableName;
+use crate::core::scope::pattern::{NamePattern, Renaming, TablePattern};
+use crate::core::sql::name::TableName;
 
 pub(crate) struct BadPattern {
     pub pattern: String,

@@ -8,13 +8,14 @@
 use std::borrow::Cow;
 
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
 use crate::core::row::constant::encode;
 use crate::core::row::image::{PartialRow, bitmap};
-use crate::core::row::layout::{RowError, RowLayout};
+use crate::core::row::layout::{Row, RowError, RowLayout};
 use crate::core::scope::masking::{ColumnMask, MaskKeys};
-use crate::core::table::mapping::{RowKind, TargetColumn, added_column};
+use crate::core::table::mapping::{RowKind, TargetColumn};
 use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::added_column;
 use crate::core::table::transform::{ColumnRole, timestamp_bytes};
 
 /// A change that cannot be converted for the target. No part of its transaction may be emitted, and an operator must intervene.

@@ -11,7 +11,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 
 /// Default schema for a job's progress and fence.
 pub(crate) const META_SCHEMA_DEFAULT: &str = "peer_meta";

@@ -16,9 +16,11 @@ use crate::core::scope::fan_in::collisions;
 use crate::core::scope::matcher::Matcher;
 use crate::core::scope::name_regex::NameRegex;
 use crate::core::scope::online_tool::is_helper_table;
+use crate::core::scope::pattern::{NamePattern, TablePattern};
+use crate::core::scope::rule::{SelectedTable, TableRule};
+use crate::core::sql::name::TableName;
 use crate::core::table::mapping::RowKind;
-use crate::core::table::schema::TableName;
-use crate::core::table::transform::{Mask, Transforms, combined_masks};
+use crate::core::table::transform::{Mask, combined_masks};
 
 /// Schemas that belong to the server: never replicated.
 pub const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
@@ -86,142 +88,6 @@ impl Selection {
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty() && self.former.is_empty()
     }
-}
-
-/// One `[[tables]]` entry of a job file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableRule {
-    #[serde(flatten)]
-    pub which: TablePattern,
-    /// SQL condition that selects the replicated rows; `None` selects all rows.
-    #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
-    pub filter: Option<String>,
-    /// The replicated columns in target order; empty selects all columns.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub columns: Vec<String>,
-    /// Names that differ on the target.
-    #[serde(default, skip_serializing_if = "Renaming::is_empty")]
-    pub to: Renaming,
-    /// Declares that other tables are merged into the same target table, and that their keys never overlap.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub merge: bool,
-    #[serde(flatten)]
-    pub transforms: Transforms,
-}
-
-impl TableRule {
-    /// Returns a rule that replicates all rows and columns of the matching tables without renaming them.
-    pub(crate) fn plain(which: TablePattern) -> Self {
-        Self {
-            which,
-            filter: None,
-            columns: Vec::new(),
-            to: Renaming::default(),
-            merge: false,
-            transforms: Transforms::default(),
-        }
-    }
-
-    /// Whether the rule replicates its tables unchanged.
-    pub(crate) fn is_plain(&self) -> bool {
-        *self == Self::plain(self.which.clone())
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TablePattern {
-    pub schema: NamePattern,
-    /// The table name or pattern; `None` matches every table in the schema.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table: Option<NamePattern>,
-}
-
-impl TablePattern {
-    /// Whether the pattern names exactly one table.
-    pub fn is_exact(&self) -> bool {
-        matches!(self.schema, NamePattern::Exact(_)) && matches!(self.table, Some(NamePattern::Exact(_)))
-    }
-}
-
-/// An exact name, or a regular expression that must match the whole name. Serialized as a string, with slashes around a regular
-/// expression.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub enum NamePattern {
-    Exact(String),
-    /// Matches a name only if the expression matches all of it.
-    Regex(NameRegex),
-}
-
-impl From<String> for NamePattern {
-    fn from(text: String) -> Self {
-        let inner = text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/'));
-        match inner {
-            Some(inner) if text.len() > 1 => Self::Regex(NameRegex::new(inner)),
-            _ => Self::Exact(text),
-        }
-    }
-}
-
-impl From<NamePattern> for String {
-    fn from(pattern: NamePattern) -> Self {
-        match pattern {
-            NamePattern::Exact(name) => name,
-            NamePattern::Regex(regex) => format!("/{}/", regex.text()),
-        }
-    }
-}
-
-impl std::fmt::Display for NamePattern {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&String::from(self.clone()))
-    }
-}
-
-impl std::fmt::Display for TablePattern {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.table {
-            Some(table) => write!(f, "{}.{table}", self.schema),
-            None => write!(f, "{}.*", self.schema),
-        }
-    }
-}
-
-/// How a table's names differ on the target. `$1` refers to a capture group: of the schema pattern in `schema`, and of the table
-/// pattern in `table`. If that pattern is not a regular expression, the other pattern's groups are used.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Renaming {
-    /// The target schema; `None` keeps the source's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schema: Option<String>,
-    /// The target table name; `None` keeps the source's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table: Option<String>,
-    /// Target column names, keyed by source column name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub columns: BTreeMap<String, String>,
-    /// Generated source columns that are ordinary columns on the target. Their values are replicated instead of recomputed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub plain_columns: Vec<String>,
-}
-
-impl Renaming {
-    /// Whether nothing differs on the target.
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-/// A table of the source that is replicated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SelectedTable {
-    pub name: TableName,
-    pub to: TableName,
-    /// The rule that selected the table; `None` if no rule was needed.
-    pub rule: Option<TableRule>,
-    /// The columns that keep this table's rows distinct from those of other tables merged into the same target table, because
-    /// the tables' filters allow disjoint ranges. The names are lowercase target column names.
-    pub apart: Vec<String>,
 }
 
 /// Adds to a fault about masks that former masks may be its cause. Its new code lets `peer resync` leave the job's position.
@@ -430,6 +296,7 @@ pub(crate) fn rules_of<'a>(exact: &[TableName], selection: &'a Selection) -> Cow
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::scope::pattern::Renaming;
 
     fn name(text: &str) -> TableName {
         let (schema, table) = text.split_once('.').expect("schema.table");

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::scope::matcher::Matcher;
-use crate::core::scope::selection::{SYSTEM_SCHEMAS, SelectedTable, Selection, TableRule, choose_one, rules_of};
-use crate::core::sql::name::has_name;
-use crate::core::table::schema::TableName;
+use crate::core::scope::rule::{SelectedTable, TableRule};
+use crate::core::scope::selection::{SYSTEM_SCHEMAS, Selection, choose_one, rules_of};
+use crate::core::sql::name::{TableName, has_name};
 use crate::core::table::transform::Transforms;
 
 /// The tables that a job selects, whether or not they exist.

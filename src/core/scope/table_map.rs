@@ -12,11 +12,13 @@ use crate::core::schema::index::{Index, IndexKind};
 use crate::core::schema::partition::Partitioning;
 use crate::core::scope::masking::{ColumnMask, MaskKeys};
 use crate::core::scope::matcher::Matcher;
-use crate::core::scope::selection::{SelectedTable, TableRule, blame_former_masks};
+use crate::core::scope::rule::{SelectedTable, TableRule};
+use crate::core::scope::selection::blame_former_masks;
 use crate::core::scope::selector::TableSelector;
-use crate::core::sql::name::{has_name, is_same_name};
-use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::sql::name::{TableName, has_name, is_same_name};
+use crate::core::table::mapping::{MappedColumn, RowKind, TableMap};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::definition;
 use crate::core::table::transform::{ColumnRole, Mask, OnDelete, Transforms, combined_masks};
 
 /// Returns a table's mapping; `None` if the table is replicated unchanged.
@@ -411,8 +413,10 @@ fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
-    use crate::core::table::schema::{Column, ColumnKind, TableName};
+    use crate::core::scope::pattern::{NamePattern, Renaming, TablePattern};
+    use crate::core::scope::rule::TableRule;
+    use crate::core::sql::name::TableName;
+    use crate::core::table::schema::{Column, ColumnKind};
 
     fn table() -> TableSchema {
         let column = |name| Column::new(name, ColumnKind::INT);

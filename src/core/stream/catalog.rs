@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 
 /// Maximum length of each list of tables. The oldest entry is forgotten first.
 const ENTRIES_MAX: usize = 256;

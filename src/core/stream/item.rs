@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
+use crate::core::row::layout::Row;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::Position;
 use crate::core::stream::resync_step::ResyncStep;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;

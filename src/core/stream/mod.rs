@@ -1,5 +1,6 @@
 //! The ordered stream that the source sends, and positions in it: transactions, schema changes, GTID sets, progress and lag.
 
+pub mod binlog_position;
 pub mod catalog;
 pub(crate) mod failover;
 pub mod fingerprint;

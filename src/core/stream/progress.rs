@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::Seq;
 use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::Position;
 use crate::core::stream::resync_step::ResyncCounts;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 /// Everything that a source task needs to resume from the target's position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

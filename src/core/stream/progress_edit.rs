@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;

@@ -3,9 +3,9 @@
 //! Produced by each `mysql::stages::change_reader::ChangeReader`, and merged with the copy by `mysql::stages::interleaver`.
 
 use crate::core::row::change::Change;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::log_details::{LogAuthor, RowLocation};
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;

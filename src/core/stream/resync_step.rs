@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
+use crate::core::row::layout::Row;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;
 

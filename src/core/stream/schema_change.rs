@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
 use crate::core::redactable::Redactable;
-use crate::core::schema::change::ChangeIntent;
-pub use crate::core::schema::session::DdlSession;
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::schema::session::DdlSession;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ddl {

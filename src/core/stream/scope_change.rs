@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::sql::name::TableName;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::schema_change::Replacement;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 
 /// The tables that a change of scope affects. All other tables keep streaming.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

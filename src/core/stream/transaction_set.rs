@@ -15,7 +15,7 @@ use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::binlog_position::BinlogPosition;
 
 const FORMS: &str = "`UUID:NUMBER`, `DOMAIN-SERVER-NUMBER` or `FILE:OFFSET`";
 /// Longest tag in characters (MySQL 8.3 and later).

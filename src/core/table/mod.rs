@@ -5,5 +5,7 @@ pub(crate) mod mapping;
 pub(crate) mod recomputation;
 pub(crate) mod reshape;
 pub mod schema;
+pub mod serialization;
 pub(crate) mod shards;
+pub mod target_table;
 pub mod transform;

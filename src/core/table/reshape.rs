@@ -1,7 +1,8 @@
 //! Computes the schema that a table has after it, or one of its parents, is renamed.
 
-use crate::core::schema::change::ChangeIntent;
-use crate::core::table::schema::{Cascade, TableName, TableSchema};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{Cascade, TableSchema};
 
 /// Returns the renamed table, without its mapping. Self-referencing foreign keys are updated to the new name.
 pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {

@@ -14,8 +14,8 @@ use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::data_type::{DataType, Sign};
 use crate::core::schema::literal::Literal;
-pub use crate::core::sql::name::TableName;
-use crate::core::table::mapping::{self, TableMap};
+use crate::core::sql::name::TableName;
+use crate::core::table::mapping::TableMap;
 use crate::core::table::transform::ColumnRole;
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
@@ -63,37 +63,6 @@ pub struct TableSchema {
     /// What the sink knows about the target table. This state is preserved across schema changes.
     #[serde(default)]
     pub state: TableState,
-}
-
-impl Serialize for TableSchema {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, serializer)
-    }
-}
-
-/// Rejects ordinals that are out of range. Definitions can come from other peers, and their ordinals are used as indexes.
-impl<'de> Deserialize<'de> for TableSchema {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut table = Self::deserialize(deserializer)?;
-        // Earlier versions stored the output of `SHOW CREATE TABLE`, which omits the schema of a parent in the same schema.
-        let keys = &mut Arc::make_mut(&mut table.definition).foreign_keys;
-        for key in keys.iter_mut().filter(|key| key.parent.schema.is_empty()) {
-            key.parent.schema.clone_from(&table.name.schema);
-        }
-        let of_key = table.key.iter().flat_map(|key| &key.columns);
-        let of_map = table.map.iter().flat_map(|map| &map.columns).map(|column| &column.at);
-        let of_defaults = table.defaults.iter().flat_map(BTreeMap::keys);
-        if of_key.chain(of_map).chain(of_defaults).any(|at| *at >= table.columns.len()) {
-            return Err(serde::de::Error::custom("a column ordinal is out of range"));
-        }
-        if let Some(map) = table.map.as_deref().filter(|map| map.transforms.changes_columns()) {
-            let has_all = |mapped: TableDefinition| mapped.columns.len() == map.target_columns().count();
-            if map.columns.is_empty() || !mapping::definition(&table, Some(map)).is_ok_and(has_all) {
-                return Err(serde::de::Error::custom("the transforms do not fit the table"));
-            }
-        }
-        Ok(table)
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,11 @@
 //! parts that the statement changed are examined, so the computation is idempotent.
 
 use crate::core::schema::TableDefinition;
-use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::change::TableChange;
 use crate::core::schema::column::ColumnDefinition;
-use crate::core::schema::compare::{Likeness, column_likeness, index_likeness, matching_check};
+use crate::core::schema::compare::{Likeness, column_likeness, have_same_partitions, index_likeness, matching_check};
 use crate::core::schema::index::{Index, IndexKind};
+use crate::core::schema::intent::ChangeIntent;
 use crate::core::sql::name::{has_name, is_same_name, quoted};
 use crate::core::table::compatibility::can_store;
 use crate::core::table::schema::Column;
@@ -369,7 +370,7 @@ impl<'a> ShardMerger<'a> {
             table.collation.clone_from(&after.collation);
             table.options.clone_from(&after.options);
         }
-        if before.partitioning != after.partitioning && !table.has_partitions_of(after) {
+        if before.partitioning != after.partitioning && !have_same_partitions(&table, after) {
             table.partitioning.clone_from(&after.partitioning);
         }
         self.merged
@@ -399,7 +400,7 @@ fn fills_alike(column: &ColumnDefinition, other: &ColumnDefinition) -> bool {
 mod tests {
     use super::*;
     use crate::core::schema::StatementContext;
-    use crate::core::table::schema::TableName;
+    use crate::core::sql::name::TableName;
 
     fn table(columns: &str) -> TableDefinition {
         let context = StatementContext {

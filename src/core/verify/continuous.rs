@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::default_value::is_default;
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::core::verify::report::VerifyReport;
 use crate::core::verify::verdict::Verdict;
 

@@ -12,8 +12,8 @@ use crate::core::schema::safety::{doubtful_columns, is_doubtful_check};
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
 use crate::core::table::compatibility::keep_wider_columns;
-use crate::core::table::mapping;
 use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table;
 use crate::core::table::transform::ColumnRole;
 
 /// A table as a server has it now.
@@ -46,7 +46,7 @@ pub(crate) fn compare(table: &TableSchema, source: &TableOutline, target: &Table
         definition: own.clone().into(),
         ..table.clone()
     };
-    let mapped = match mapping::definition(&now, table.map.as_deref()) {
+    let mapped = match target_table::definition(&now, table.map.as_deref()) {
         Ok(mapped) => mapped,
         Err(reason) => {
             return OutlineComparison {

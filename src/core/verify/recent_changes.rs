@@ -6,13 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::core::apply::group::{Group, GroupTable, GroupTables};
+use crate::core::apply::group::Group;
+use crate::core::apply::group_tables::{GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
 use crate::core::row::constant::encode;
 use crate::core::row::key::key_of;
-use crate::core::table::mapping::added_column;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::row::layout::Row;
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::added_column;
 use crate::core::table::transform::Constant;
 
 /// The capacity of the queue, in seconds' worth of keys at the configured rate. If the queue is not drained and fills up, the

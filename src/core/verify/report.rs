@@ -6,10 +6,9 @@ use serde_json::Value;
 use crate::core::default_value::is_default;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::core::verify::outline::OutlineComparison;
 use crate::core::verify::suspects::DifferenceKind;
-use crate::core::verify::verdict::Verdict;
 
 /// The default number of differing rows that are listed per table. All differing rows are counted.
 pub(crate) const NAMED: usize = 20;
@@ -234,12 +233,6 @@ impl VerifyReport {
             .iter()
             .filter(|table| !table.definition_differences.is_empty())
             .count()
-    }
-
-    pub fn tables_with(&self, verdict: Verdict) -> impl Iterator<Item = &TableResult> {
-        self.tables
-            .iter()
-            .filter(move |table| Verdict::of_table(table, &self.order) == verdict)
     }
 
     /// Whether the comparison has gone through all rows of all tables of the job.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::core::verify::outline::TableOutline;
 
 /// Maximum keys in one question. Each key becomes a separate condition.

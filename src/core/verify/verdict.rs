@@ -36,6 +36,14 @@ impl Verdict {
     }
 }
 
+impl VerifyReport {
+    pub fn tables_with(&self, verdict: Verdict) -> impl Iterator<Item = &TableResult> {
+        self.tables
+            .iter()
+            .filter(move |table| Verdict::of_table(table, &self.order) == verdict)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

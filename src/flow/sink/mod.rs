@@ -5,6 +5,7 @@
 //! implement; the tests add a third that writes lines to a file. The kind is a type parameter, so there is no dynamic dispatch
 //! per row.
 
+pub mod args;
 pub(crate) mod live_limits;
 pub mod meter;
 pub(crate) mod prerequisites;

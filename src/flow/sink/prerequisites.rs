@@ -16,7 +16,7 @@ use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::ErrorReport;
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::{SinkArgs, SourcePeer};
+use crate::flow::sink::args::{SinkArgs, SourcePeer};
 use crate::flow::sink::{OwnershipStore, Sink};
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};

@@ -29,12 +29,13 @@ use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::window_budget::WindowShare;
 use crate::timer::aligned_ticker;
 use crate::transport::stream::{FrameReceiver, FrameSender};
-use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch, item_bytes};
+use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch};
 use crate::wire::error::WireError;
 use crate::wire::frame::{DATA, DATA_PIECE};
 use crate::wire::json::Json;
 use crate::wire::message::{Message, SinkToSource, SourceToSink};
 use crate::wire::pieces::Pieces;
+use crate::wire::weight::item_bytes;
 
 /// The link to the source counts as dead after this long without a frame. The source sends at least one frame per second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use crate::core::ids::{Generation, NodeId};
 use crate::core::ownership::crash_backoff::{DEATH_AFTER_MAX, delay_after};
 use crate::core::ownership::retry::PROBE_INTERVAL;
 use crate::flow::error::FlowError;
-use crate::flow::sink::task::{ChooseSource, SourcePeer};
+use crate::flow::sink::args::{ChooseSource, SourcePeer};
 
 /// How long a failure counts against a peer.
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);

@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::core::apply::group::{Group, GroupTables};
+use crate::core::apply::group::Group;
+use crate::core::apply::group_tables::GroupTables;
 use crate::core::ids::JobId;
 use crate::core::row::change::Key;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;
 use crate::core::verify::report::VerifyReport;

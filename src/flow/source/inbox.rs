@@ -8,12 +8,12 @@ use crate::core::job::spec::LinkSpec;
 use crate::core::job::status::ErrorReport;
 use crate::core::stream::item::Item;
 use crate::flow::byte_channel::{BytePermit, ByteReceiver, SizedItem};
-use crate::flow::source::sender::Outgoing;
+use crate::flow::source::channels::Outgoing;
 use crate::flow::source::split::split;
-use crate::wire::batch::item_bytes;
 use crate::wire::frame::DATA_BYTES_MAX;
 use crate::wire::json::Json;
 use crate::wire::message::SourceToSink;
+use crate::wire::weight::item_bytes;
 
 /// Minimum size of a transaction part, because each part costs a header and a check on the target.
 const PART_BYTES_MIN: usize = 64 * 1024;

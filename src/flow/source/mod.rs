@@ -1,5 +1,6 @@
 //! The sending end of a stream: batches items and sends them within the credit and the rate limit.
 
+pub mod channels;
 pub mod heartbeat;
 pub(crate) mod inbox;
 pub mod sender;

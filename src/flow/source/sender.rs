@@ -6,7 +6,6 @@
 //! backlog. While waiting, the sender sends an empty batch every second, so that the sink can distinguish a slow link from a dead
 //! one. It does not retry: the sink opens a new stream after a failure.
 
-use std::collections::HashSet;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -16,21 +15,19 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::job::spec::LinkSpec;
-use crate::core::job::status::{DurablePosition, ErrorReport, PreparedWait, SentTotals};
-use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::item::Item;
-use crate::core::stream::progress_edit::Resumption;
+use crate::core::job::status::{DurablePosition, SentTotals};
 use crate::core::stream::resync_step::ResyncAnswer;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
+use crate::flow::source::channels::{Outgoing, SinkRequests};
 use crate::flow::source::heartbeat::LatestHeartbeat;
 use crate::flow::source::inbox::{Inbox, Piece};
 use crate::flow::source::sender_meter::{SenderMeter, WaitReason};
 use crate::flow::source::series::SenderSeries;
 use crate::transport::rate_limit::{RateLimit, SendPermit};
 use crate::transport::stream::{FrameReceiver, FrameSender};
-use crate::wire::batch::{BatchEncoder, encode_batch, item_bytes};
+use crate::wire::batch::{BatchEncoder, encode_batch};
 use crate::wire::frame::{DATA, DATA_BYTES_MAX, Frame};
 use crate::wire::json::Json;
 use crate::wire::message::{Message, SinkToSource, SourceToSink};
@@ -45,31 +42,6 @@ const BATCHES_PER_SECOND: u64 = 20;
 
 /// The rate limit never reduces a batch below this size, because smaller batches do not compress.
 const BATCH_BYTES_MIN: u64 = 4096;
-
-/// Tables for which the sink wants minimal row images.
-pub type MinimalTables = HashSet<SchemaId>;
-
-/// A message from the stages of the source task to the sender. Messages are delivered in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outgoing {
-    Item(Item),
-    /// The prepared XA transactions, sent when they change. `None` if none are left.
-    Prepared(Option<PreparedWait>),
-    /// The error that ends the subscription. The sender delivers all earlier items, and nothing follows it.
-    Failed(ErrorReport),
-}
-
-impl Outgoing {
-    /// Returns an upper bound on the message's uncompressed size on the link. The same size counts against the byte channel's
-    /// limit.
-    pub fn wire_bytes(&self) -> usize {
-        match self {
-            Self::Item(item) => item_bytes(item),
-            Self::Prepared(_) => 512,
-            Self::Failed(report) => 64 + report.text.reveal().len() + report.fix.reveal().len(),
-        }
-    }
-}
 
 #[derive(Debug)]
 pub struct SenderArgs {
@@ -116,23 +88,6 @@ pub async fn run(mut args: SenderArgs, stop: CancellationToken) -> Result<(), Fl
         failed = read_acks(&mut args.acks, &granted, &args.rates, &args.requests) => failed.map(|never| match never {}),
         () = stop.cancelled() => Ok(()),
     }
-}
-
-/// Publishes the sink's latest requests to the stages of the source task.
-#[derive(Clone, Debug, Default)]
-pub struct SinkRequests {
-    /// The position that the sink has reported as committed.
-    pub durable: watch::Sender<DurablePosition>,
-    /// Whether the sink has asked to pause the copy.
-    pub copy_held: watch::Sender<bool>,
-    /// Tables for which the sink wants minimal images, for `mysql::stages::image_minimizer`.
-    pub minimal: watch::Sender<MinimalTables>,
-    /// The job's new scope, if its tables differ from those of this stream.
-    pub next_scope: watch::Sender<Option<Box<JobScope>>>,
-    /// The sink's answer to the latest schema change.
-    pub resumption: watch::Sender<Option<Resumption>>,
-    /// The sink's answers to the steps of a resynchronization (`flow::answer_queue`).
-    pub answers: watch::Sender<Vec<ResyncAnswer>>,
 }
 
 /// Maximum bytes of answers that wait for the end of a transaction. A sink that follows the protocol stays far below this.

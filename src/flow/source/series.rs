@@ -130,8 +130,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::core::row::change::{Change, Row};
-    use crate::core::stream::position::BinlogPosition;
+    use crate::core::row::change::Change;
+    use crate::core::row::layout::Row;
+    use crate::core::stream::binlog_position::BinlogPosition;
     use crate::core::table::schema::SchemaId;
     use crate::telemetry::metrics::Metrics;
 

@@ -5,7 +5,7 @@
 
 use crate::core::row::change::Change;
 use crate::core::stream::item::TxnPart;
-use crate::wire::batch::change_bytes;
+use crate::wire::weight::change_bytes;
 
 /// Splits a transaction into ordered parts. Each part has at most `bytes_max` bytes of changes, unless it consists of a single
 /// larger change.
@@ -42,7 +42,7 @@ pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::change::Row;
+    use crate::core::row::layout::Row;
     use crate::core::stream::transaction_set::TransactionId;
     use crate::core::table::schema::SchemaId;
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::core::cutover::state::{Cutover, SourceViolation};
-use crate::core::job::spec::{JobSpec, Task, address};
+use crate::core::job::database::address;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::selector::TableSelector;
-use crate::core::stream::position::BinlogPosition;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::dump_connection::{ReaderOptions, open_dump};
 use crate::mysql::source::binlog::dump_feed::FeedItem;

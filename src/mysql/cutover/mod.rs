@@ -6,7 +6,7 @@ mod survey;
 
 use crate::core::cutover::server_command::{ServerCommand, ServerReply};
 use crate::core::inventory::ItemFilter;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::stream::transaction_set::PositionForm;
 use crate::mysql::cutover::decision::LockedDecision;

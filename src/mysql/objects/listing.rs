@@ -2,7 +2,7 @@
 
 use crate::core::inventory::{ItemKind, ItemName, UNLISTED};
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::own_schemas;

@@ -7,7 +7,7 @@ use itertools::Itertools;
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::inventory::{Inventory, ItemKind, UNLISTED};
 use crate::core::scope::protected_schemas::{META_SCHEMA_DEFAULT, shadow_schema};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::objects::accounts::SCHEMA_PRIVILEGES;

@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
 use crate::core::inventory::ItemName;
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::{Escapes, SqlToken, spanned};
 use crate::core::stable_hash::hex256;
-use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::objects::copied;

@@ -1,6 +1,6 @@
 //! Copies MariaDB's sequences. Every statement is printed here from numbers, so the source cannot supply SQL.
 
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

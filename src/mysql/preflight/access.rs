@@ -8,9 +8,10 @@ use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_P
 use crate::core::check::report::ConnectFailure;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
+use crate::core::job::database::{DatabaseSpec, Secret};
+use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::authentication::Identity;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::pin_fix;

@@ -23,7 +23,7 @@ use crate::core::check::report::{CheckReport, CheckRequest, ClockReading, Source
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::data_type::DataType;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::log_coverage::LogCoverage;

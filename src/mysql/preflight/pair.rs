@@ -344,7 +344,7 @@ mod tests {
     use super::*;
     use crate::core::check::finding::Severity;
     use crate::core::check::report::TableFacts;
-    use crate::core::table::schema::TableName;
+    use crate::core::sql::name::TableName;
 
     #[test]
     fn one_server_on_both_sides_fails() {

@@ -5,7 +5,7 @@
 use crate::core::check::finding::{Check, Finding};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::activity;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;

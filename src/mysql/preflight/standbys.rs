@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
+use crate::core::job::spec::JobSpec;
 use crate::core::redactable::Redactable;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::error::Error;
@@ -52,7 +53,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
     let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
-    let coverage = super::LogCoverage::read(&mut session, spec.has_loop_guard()).await;
+    let coverage = crate::mysql::preflight::LogCoverage::read(&mut session, spec.has_loop_guard()).await;
     findings.extend(coverage.map_err(classify_problem)?.findings(spec));
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session

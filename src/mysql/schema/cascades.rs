@@ -7,8 +7,9 @@
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::scope::online_tool::is_helper_table;
+use crate::core::sql::name::TableName;
 use crate::core::table::mapping::TableMap;
-use crate::core::table::schema::{Cascade, TableName, TableSchema};
+use crate::core::table::schema::{Cascade, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 

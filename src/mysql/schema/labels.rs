@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::core::schema::column::ColumnDefinition;
 use crate::core::schema::data_type::DataType;
 use crate::core::schema::literal::Literal;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -7,14 +7,16 @@
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::job::skip::Skips;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
-use crate::core::job::spec::address;
+use crate::core::job::database::address;
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::core::redactable::Redactable;
 use crate::core::stream::origin::Origin;
@@ -18,7 +18,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::heartbeats::Tenure;
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
 use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
-use crate::mysql::sink::ownership::{fence, registered_session};
+use crate::mysql::sink::ownership::{fence, fence_row, registered_session};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::statement::CheckedStatement;
 use crate::mysql::sink::session_pool::PooledSession;
@@ -211,7 +211,7 @@ impl Owner {
     }
 
     async fn rejection_cause(&self) -> Result<Error, Error> {
-        fence::rejection_cause(&mut *self.control().await?, &self.meta, &self.job, self.epoch).await
+        fence_row::rejection_cause(&mut *self.control().await?, &self.meta, &self.job, self.epoch).await
     }
 
     /// Records the peer that is about to run the source task, and returns the new source epoch, which identifies that task.
@@ -232,7 +232,7 @@ impl Owner {
     }
 
     pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
-        fence::read(&mut *self.control().await?, &self.meta, &self.job).await
+        fence_row::read(&mut *self.control().await?, &self.meta, &self.job).await
     }
 
     /// Has a heartbeat sent, which shows other peers that this owner is alive while it has nothing to commit.

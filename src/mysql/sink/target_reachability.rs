@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::redactable::Redactable;
 use crate::mysql::address_check::AddressCheck;
 use crate::mysql::error::Error;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::core::job::spec::{DatabaseSpec, MysqlSink, address};
+use crate::core::job::database::{DatabaseSpec, address};
+use crate::core::job::spec::MysqlSink;
 use crate::core::redactable::Redactable;
 use crate::mysql::error::Error;
 use crate::mysql::group_primaries;

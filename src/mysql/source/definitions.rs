@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::DefinitionProgress;
-use crate::core::scope::selection::SelectedTable;
-use crate::core::stream::position::BinlogPosition;
+use crate::core::scope::rule::SelectedTable;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;

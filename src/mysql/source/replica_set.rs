@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::core::job::spec::{DatabaseSpec, SourceSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
+use crate::core::job::spec::SourceSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::failover::{ServerState, SplitBrain, choose};
 use crate::mysql::error::Error;

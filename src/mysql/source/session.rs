@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::session_settings::SessionPurpose;

@@ -3,7 +3,6 @@
 //! `mysql::stages::pump` pulls from a reader. Tests of the data path replay a list.
 
 use std::future::Future;
-
 use std::time::Duration;
 
 use thiserror::Error;
@@ -66,8 +65,6 @@ mod tests {
     use std::collections::VecDeque;
     use std::net::{Ipv4Addr, SocketAddr};
 
-    use crate::core::resync::held_chunks::HeldChunks;
-
     use tokio::sync::watch;
     use tokio::task::JoinSet;
     use tokio_util::sync::CancellationToken;
@@ -75,14 +72,17 @@ mod tests {
     use super::*;
     use crate::config::job::parse_job;
     use crate::core::ids::NodeId;
-    use crate::core::row::change::{Change, Row, memory_bytes};
+    use crate::core::resync::held_chunks::HeldChunks;
+    use crate::core::row::change::{Change, memory_bytes};
+    use crate::core::row::layout::Row;
+    use crate::core::stream::binlog_position::BinlogPosition;
     use crate::core::stream::item::{Item, TxnPart};
-    use crate::core::stream::position::BinlogPosition;
     use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
     use crate::core::table::schema::SchemaId;
     use crate::flow::byte_channel::channel;
+    use crate::flow::source::channels::SinkRequests;
     use crate::flow::source::heartbeat::LatestHeartbeat;
-    use crate::flow::source::sender::{self, SenderArgs, SinkRequests};
+    use crate::flow::source::sender::{self, SenderArgs};
     use crate::flow::source::series::{CopySeries, ReaderSeries};
     use crate::mysql::stages::chunk_tasks::ChunkTasks;
     use crate::mysql::stages::image_minimizer::ImageMinimizer;
@@ -91,7 +91,8 @@ mod tests {
     use crate::mysql::stages::projector::Projector;
     use crate::mysql::stages::pump::Pump;
     use crate::store::spill::SpillFolder;
-    use crate::transport::endpoint::{Endpoint, EndpointConfig};
+    use crate::transport::config::EndpointConfig;
+    use crate::transport::endpoint::Endpoint;
     use crate::transport::key::ClusterKey;
     use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch};
     use crate::wire::frame::{DATA, DATA_PIECE};

@@ -7,10 +7,11 @@
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
+use crate::core::sql::name::TableName;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;

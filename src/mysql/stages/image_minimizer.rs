@@ -12,7 +12,7 @@ use crate::core::row::change::Change;
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::stream::item::Item;
 use crate::core::table::schema::{SchemaId, TableSchema};
-use crate::flow::source::sender::MinimalTables;
+use crate::flow::source::channels::MinimalTables;
 use crate::mysql::error::Error;
 use crate::mysql::stages::source_start::schema_id;
 

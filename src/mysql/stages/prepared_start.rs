@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -9,7 +9,7 @@ use crate::core::check::table_plan::{TablePlan, TablesPlan};
 use crate::core::disposition::Disposition;
 use crate::core::fault::Faults;
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::prerequisites::refuse;
 use crate::mysql::error::Error;

@@ -8,22 +8,21 @@
 use std::collections::HashMap;
 
 use crate::core::fault::Fault;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::row::change::{Change, Row};
-use crate::core::row::layout::RowError;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::row::change::Change;
+use crate::core::row::layout::{Row, RowError};
 use crate::core::scope::projection::{Projection, ProjectionError};
 use crate::core::stream::item::{Chunk, Item, TxnPart};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::core::table::recomputation::is_computable;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
-use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::RESYNC;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::mysql::source::chunks::generated_values::fill;
 use crate::mysql::stages::source_start::schema_id;
-use crate::mysql::unix_us;
+use crate::mysql::{credentials, unix_us};
 
 #[derive(Debug)]
 pub struct Projector {

@@ -10,16 +10,16 @@ use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
 
-use crate::core::job::spec::{DatabaseSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::source::binlog::delivery::{Delivery, DeliveryReceiver};
+use crate::mysql::source::binlog::dump_connection::ReaderOptions;
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::extent;
 use crate::mysql::source::binlog::history::{self, LoggedHistory};
-use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::source::binlog::recording::{DumpPlayer, unreadable};
 use crate::mysql::source::binlog::router::Interest;
 use crate::mysql::source::binlog::subscription::ReplayedEvents;

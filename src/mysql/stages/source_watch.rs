@@ -8,7 +8,8 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::core::job::spec::{JobSpec, Task, address};
+use crate::core::job::database::address;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::stream::transaction_set::PositionForm;
 use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::mysql::credentials;

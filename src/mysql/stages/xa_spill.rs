@@ -196,7 +196,7 @@ mod tests {
 
     use super::*;
     use crate::core::error_code::ErrorCode;
-    use crate::core::row::change::Row;
+    use crate::core::row::layout::Row;
     use crate::core::stream::transaction_set::SourceId;
     use crate::core::table::schema::SchemaId;
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::core::ddl::mask_guard;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::outline::TableOutline;
 use crate::core::verify::request::{RowsRequest, RowsResponse, TableSummary};

@@ -2,8 +2,8 @@
 //! `core::verify`.
 
 pub(crate) mod comparison;
-pub(crate) mod differences;
 pub(crate) mod digester_pool;
+pub mod limits;
 mod projected_rows;
 pub(crate) mod row_digest;
 pub(crate) mod row_repair;

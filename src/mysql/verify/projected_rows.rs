@@ -9,19 +9,16 @@ use mysql_async::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::core::resync::row_hasher::RowHasher;
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
 use crate::core::row::key::key_of;
-use crate::core::row::layout::RowError;
+use crate::core::row::layout::{Row, RowError};
 use crate::core::scope::projection::Projection;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::request::{ROWS_MAX, RowDigest, RowsDigest};
-use crate::mysql::canonical;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;
-use crate::mysql::unix_us;
-use crate::mysql::verify::row_digest::{
-    BUCKET_DIGITS, GROUPS_MAX, WAIT_TIMEOUT, YIELD_DELAY, too_many_differences, yield_timeout,
-};
+use crate::mysql::verify::limits::{BUCKET_DIGITS, GROUPS_MAX, WAIT_TIMEOUT, YIELD_DELAY, too_many_differences, yield_timeout};
+use crate::mysql::{canonical, unix_us};
 
 /// The rows of one side that a query selects.
 pub(super) struct ProjectedRows<'a> {

@@ -4,13 +4,13 @@
 //! order. Rows are read in the same way as by the copy, so a read is aborted if it blocks other users of the table.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use itertools::Itertools;
 use tokio::time::{Instant, sleep};
 
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
+use crate::core::row::layout::Row;
 use crate::core::scope::masking::MaskKeys;
 use crate::core::scope::projection::Projection;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
@@ -19,21 +19,14 @@ use crate::core::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest,
 use crate::mysql::canonical::{encode_key, select_expression, select_written};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::quote;
 use crate::mysql::schema::inspect::{self, modern_name};
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};
 use crate::mysql::source::chunks::key_range;
-use crate::mysql::unix_us;
+use crate::mysql::verify::limits::{BUCKET_DIGITS, GROUPS_MAX, WAIT_TIMEOUT, YIELD_DELAY, too_many_differences, yield_timeout};
 use crate::mysql::verify::projected_rows::ProjectedRows;
+use crate::mysql::{quote, unix_us};
 
-/// How long reads may keep backing off for other users of a table before the request fails.
-pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause after a read has backed off for other users (an estimate).
-pub(super) const YIELD_DELAY: Duration = Duration::from_millis(200);
-/// Maximum groups of identical rows listed for a keyless table, so that the answer fits in one message.
-pub(super) const GROUPS_MAX: usize = 8000;
-pub(super) const BUCKET_DIGITS: usize = 3;
 /// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not shown.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
 
@@ -431,23 +424,6 @@ fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> R
     match &table.key {
         Some(key) => key_range::condition(table, key, low, high),
         None => Ok("TRUE".into()),
-    }
-}
-
-pub(super) fn yield_timeout(reader: &ChunkReader) -> Error {
-    Error::timed_out(
-        reader.address(),
-        "a verify query, which repeatedly yielded to other sessions that use the table",
-        WAIT_TIMEOUT,
-    )
-}
-
-pub(super) fn too_many_differences(table: &TableSchema) -> Error {
-    Error::Unsuitable {
-        object: format!("table {}", table.name),
-        found: "too many differences to list for a table without a key".into(),
-        expected: "a key to identify the differing rows".into(),
-        fix: "run `peer resync` for the table, because the source and the target differ".into(),
     }
 }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
-use crate::core::apply::group::GroupTable;
+use crate::core::apply::group_tables::GroupTable;
 use crate::core::apply::soft_delete::mark_deleted;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::core::verify::report::ColumnDifference;
 use crate::mysql::error::Error;

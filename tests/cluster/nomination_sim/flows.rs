@@ -5,7 +5,7 @@ use std::rc::Rc;
 use peer::core::disposition::Disposition;
 use peer::core::ids::Epoch;
 use peer::core::job::record::Claim;
-use peer::core::ownership::nomination::NominationEvent;
+use peer::core::ownership::nomination_event::NominationEvent;
 
 use super::target::{Mutation, Outcome, Session};
 use super::world::World;

@@ -10,7 +10,8 @@ use peer::core::ids::{Epoch, NodeId};
 use peer::core::job::record::Claim;
 use peer::core::ownership::announced_restart::ANNOUNCED;
 use peer::core::ownership::first_sync::FirstSync;
-use peer::core::ownership::nomination::{Nomination, NominationEffect, NominationEvent, NominationPhase, PROTECTION};
+use peer::core::ownership::nomination::{Nomination, PROTECTION};
+use peer::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
 
 use super::flows::{Flow, Packet};
 use super::random::Random;

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromValue, Queryable};
-use peer::core::schema::change::{ChangeIntent, TableChange};
+use peer::core::schema::change::TableChange;
 use peer::core::schema::collation::SqlCollation;
 use peer::core::schema::compare::{Discrepancy, differences};
+use peer::core::schema::intent::ChangeIntent;
 use peer::core::schema::printed::escape_non_utf8;
 use peer::core::schema::server::ServerVersion;
 use peer::core::schema::session::DdlSession;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use peer::core::format::spec::{ContextHeaders, RecordSpec};
 use peer::core::format::topic::TopicTemplate;
-use peer::core::table::schema::TableName;
+use peer::core::sql::name::TableName;
 
 use super::comparison::{TextRecord, members};
 

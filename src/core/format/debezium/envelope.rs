@@ -17,7 +17,7 @@ use crate::core::format::spec::{ContextHeaders, DebeziumSpec, DebeziumVersion, R
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::topic::TopicList;
 use crate::core::format::transaction::EventOrder;
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 
 #[derive(Debug)]
 pub(crate) struct DebeziumEnvelope {

@@ -11,7 +11,7 @@ use crate::core::format::geometry::Geometry;
 use crate::core::format::json_writer::{JsonWriter, compact};
 use crate::core::format::spec::{BinaryMode, DebeziumSpec, DebeziumVersion, DecimalMode, TimeMode, UnsignedMode};
 use crate::core::format::temporal::{TemporalKind, TemporalValue};
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 use crate::core::table::schema::ColumnKind;
 
 /// The digits of the largest BIGINT UNSIGNED.

@@ -19,10 +19,10 @@ use crate::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEve
 use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RecordTable, own_key_names};
 use crate::core::format::topic::{TopicList, sanitized};
-use crate::core::sql::name::quoted;
+use crate::core::sql::name::{TableName, quoted};
 use crate::core::sql::token::{Escapes, tokens};
 use crate::core::stream::schema_change::DdlKind;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{Column, TableSchema};
 
 #[derive(Debug)]
 pub(super) struct SchemaChangeTopic {

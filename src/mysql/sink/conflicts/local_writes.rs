@@ -15,13 +15,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::apply::concurrent::{KeyChange, Resolution, RowVersion, resolve};
 use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::apply::group::{Group, GroupTable, GroupTables};
+use crate::core::apply::group::Group;
+use crate::core::apply::group_tables::{GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::cascade;
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
+use crate::core::row::layout::Row;
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;
@@ -36,8 +38,10 @@ use crate::mysql::sink::conflicts::row_versions::RowVersions;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits};
 use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTables, unknown_table};
+use crate::mysql::source::binlog::dump_connection::ReaderOptions;
 use crate::mysql::source::binlog::positions::{self, binlog_end};
-use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use crate::mysql::source::binlog::reader::BinlogReader;
+use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::stages::pump::Pump;
 
 /// Heartbeat interval of the target's binlog dump. It is short, because after a log rotation the next commit must wait for a

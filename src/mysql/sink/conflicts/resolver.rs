@@ -17,8 +17,8 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::row::change::Change;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::item::TxnPart;
-use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::resync_step::ResyncStep;
 use crate::core::stream::transaction_set::TransactionSet;
@@ -30,8 +30,7 @@ use crate::mysql::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::mysql::sink::conflicts::local_writes::{
     ChangeKind, FollowStart, LocalWrites, key_changes, lock_keys, lock_statements, log_gap_error,
 };
-use crate::mysql::sink::conflicts::row_conflict::StaleWrite;
-use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
+use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter, StaleWrite};
 use crate::mysql::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::rows::apply_session::GroupFailure;

@@ -12,12 +12,14 @@ use tracing::warn;
 
 use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
-use crate::core::apply::group::GroupTables;
+use crate::core::apply::group_tables::GroupTables;
 use crate::core::apply::net_effect::{NetEffect, TableEffect};
 use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
-use crate::core::row::change::{Change, Row};
-use crate::core::table::schema::{Column, SchemaId, TableName};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{Column, SchemaId};
 use crate::mysql::canonical::{self, RowEncoder};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;

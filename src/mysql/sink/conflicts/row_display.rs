@@ -9,9 +9,9 @@ use data_encoding::HEXLOWER;
 use serde_json::Value as Json;
 
 use crate::core::apply::conflict::RowDisplay;
-use crate::core::apply::group::GroupTable;
+use crate::core::apply::group_tables::GroupTable;
 use crate::core::json::stored_text::{self, VERBATIM};
-use crate::core::row::change::Row;
+use crate::core::row::layout::Row;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::core::verify::report::ColumnDifference;

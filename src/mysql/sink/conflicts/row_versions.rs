@@ -5,7 +5,8 @@
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::core::apply::concurrent::RowVersion;
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
+use crate::core::row::layout::Row;
 use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 use crate::core::table::schema::SchemaId;
 use crate::flow::error::FlowError;

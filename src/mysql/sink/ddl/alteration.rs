@@ -17,19 +17,22 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::resync::definition::{defer_unique_keys, has_same_order};
 use crate::core::resync::ownership::{TableOwnership, skips_writes};
 use crate::core::schema::TableDefinition;
-use crate::core::schema::change::{ChangeIntent, TableChange};
+use crate::core::schema::change::TableChange;
 use crate::core::schema::column::{ColumnDefault, ColumnDefinition};
-use crate::core::schema::compare::{DefinitionDifference, Discrepancy, TablePart, differences, is_unchanged};
+use crate::core::schema::compare::{
+    DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
+};
+use crate::core::schema::intent::ChangeIntent;
 use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
 use crate::core::schema::server::ServerVersion;
-use crate::core::sql::name::has_name;
+use crate::core::schema::session::DdlSession;
+use crate::core::sql::name::{TableName, has_name};
 use crate::core::stable_hash::hex256;
-use crate::core::stream::progress::CopyRow;
-use crate::core::stream::progress::ExistingRowsAction;
-use crate::core::stream::schema_change::{DdlSession, DdlStep, key_differs};
+use crate::core::stream::progress::{CopyRow, ExistingRowsAction};
+use crate::core::stream::schema_change::{DdlStep, key_differs};
 use crate::core::table::compatibility::keep_wider_columns;
 use crate::core::table::mapping::TableMap;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::core::table::shards::{self, OtherShard, ShardChange};
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
@@ -38,8 +41,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::tables::create::CHECK_NAME_TAKEN;
-use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::sink::tables::ddl_session::LOSSLESS_MODE;
+use crate::mysql::sink::tables::ddl_session::{self, LOSSLESS_MODE};
 use crate::mysql::sink::tables::shared::{self, SharedTableWriter};
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
@@ -527,8 +529,8 @@ impl TargetChange {
     /// Whether the statement would remove partitions that hold other rows than on the source.
     fn removes_other_rows(&self) -> bool {
         self.intent.removes_rows()
-            && !self.before.has_partitions_of(&self.current)
-            && !self.after.has_partitions_of(&self.current)
+            && !have_same_partitions(&self.before, &self.current)
+            && !have_same_partitions(&self.after, &self.current)
     }
 
     fn model(&self) -> TableChange<'_> {

@@ -1,5 +1,7 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
+use itertools::Itertools;
+
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::fault::Fault;
 use crate::core::ids::JobId;
@@ -13,16 +15,15 @@ use crate::core::schema::translate::for_target;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
 use crate::core::scope::table_map::with_map;
-use crate::core::sql::name::has_name;
+use crate::core::sql::name::{TableName, has_name};
 use crate::core::stream::schema_change::{Ddl, DdlStep};
-use crate::core::table::mapping::staging_name;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::staging_name;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::create;
 use crate::mysql::sink::tables::shared::{self, SharedTableWriter};
-use itertools::Itertools;
 
 /// Maximum characters of a definition shown in an error.
 const SHOWN_MAX: usize = 2_000;

@@ -16,12 +16,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::core::disposition::Disposition;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::safety::unportable_columns;
 use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::sql::name::TableName;
 use crate::core::stable_hash::{hash64, hex256};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;

@@ -1,8 +1,9 @@
 //! Changes the foreign keys of child tables where the target does not follow a change of their parent by itself.
 
 use crate::core::schema::constraint::ForeignKey;
+use crate::core::sql::name::TableName;
 use crate::core::stable_hash::hash64;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;

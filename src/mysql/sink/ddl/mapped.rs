@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::schema::change::ChangeIntent;
-use crate::core::sql::name::{has_name, is_same_name};
-use crate::core::table::mapping::{MappedColumn, staging_name};
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::sql::name::{TableName, has_name, is_same_name};
+use crate::core::table::mapping::MappedColumn;
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::staging_name;
 use crate::mysql::error::Error;
 use crate::mysql::sink::ddl::context::DdlContext;
 

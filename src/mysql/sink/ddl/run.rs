@@ -5,6 +5,10 @@
 //! out the result, `record_intent` commits the intent, `run` executes, and `commit` stores the new definitions and the GTID. Both
 //! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
 
+use itertools::Itertools;
+use mysql_async::prelude::Queryable;
+use tracing::warn;
+
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
 use crate::core::disposition::Disposition;
@@ -14,10 +18,11 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::resync::ownership::OtherWriters;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selector::TableSelector;
+use crate::core::sql::name::TableName;
 use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::progress_edit::ListEdit;
 use crate::core::stream::schema_change::{Ddl, DdlStep};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::{Error, Fix};
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
@@ -28,9 +33,6 @@ use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
 use crate::mysql::sink::ddl::journal::{self, Intent, Marker};
 use crate::mysql::sink::ddl::steps::{StepPlan, Steps};
 use crate::mysql::sink::tables::ddl_session;
-use itertools::Itertools;
-use mysql_async::prelude::Queryable;
-use tracing::warn;
 
 /// The errors for a statement on a missing table: no such file (MySQL 5.7), no such schema, and no such table.
 const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];

@@ -5,16 +5,19 @@
 
 use std::collections::BTreeMap;
 
+use tracing::{info, warn};
+
 use crate::core::ddl::outcome::DdlOutcome;
 use crate::core::disposition::Disposition;
 use crate::core::schema::compare::differences;
 use crate::core::schema::constraint::ForeignKey;
 use crate::core::schema::safety::doubtful_columns;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
-use crate::core::table::mapping::staging_name;
 use crate::core::table::reshape::name_after;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::staging_name;
 use crate::core::table::transform::ColumnRole;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -28,7 +31,6 @@ use crate::mysql::sink::resync::preparation::{self, PreparedTable};
 use crate::mysql::sink::tables::create::{self, Content};
 use crate::mysql::sink::tables::{ddl_session, shared};
 use crate::mysql::source::chunks::chunk_reader::filter_sql;
-use tracing::{info, warn};
 
 /// The plan that `run` prepared before the first step.
 #[derive(Debug, Default)]

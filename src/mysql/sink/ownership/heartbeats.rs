@@ -20,7 +20,7 @@ use crate::core::ids::{Epoch, JobId, Seq};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::fence::IS_FENCED;
+use crate::mysql::sink::ownership::fence_row::IS_FENCED;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::ownership::progress_store::heartbeat_statement;
 use crate::mysql::sink::session_pool::SessionPool;

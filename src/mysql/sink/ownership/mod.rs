@@ -2,6 +2,7 @@
 
 pub mod conflict_store;
 pub(crate) mod fence;
+pub mod fence_row;
 pub(crate) mod heartbeats;
 pub mod meta;
 pub(crate) mod progress_commit;

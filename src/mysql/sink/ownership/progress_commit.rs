@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use crate::core::ids::{Epoch, JobId, Seq};
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
-use crate::mysql::sink::ownership::fence::IS_FENCED;
+use crate::mysql::sink::ownership::fence_row::IS_FENCED;
 use crate::mysql::sink::ownership::meta::{Meta, job_values};
 
 /// Timeout for the server's response to a commit. If it expires, the outcome of the commit is unknown

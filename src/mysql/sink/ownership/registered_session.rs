@@ -15,7 +15,7 @@ use crate::mysql::activity::{self, Process};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::fence::{IS_FENCED, rejection_cause};
+use crate::mysql::sink::ownership::fence_row::{IS_FENCED, rejection_cause};
 use crate::mysql::sink::ownership::meta::{Meta, job_condition, job_values};
 
 /// Time allowed for the killed sessions of older owners to end. Rolling back a large transaction is estimated to take about as

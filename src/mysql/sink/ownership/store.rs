@@ -14,17 +14,18 @@ use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use crate::core::job::spec::MysqlSink;
 use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
 use crate::core::scope::job_scope::JobScope;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::mapping::staging_name;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::target_table::staging_name;
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::mysql::sink::ownership::meta::{Meta, job_condition};
-use crate::mysql::sink::ownership::{conflict_store, progress_store, shared_store};
+use crate::mysql::sink::ownership::{conflict_store, fence_row, progress_store, shared_store};
 use crate::mysql::sink::session_pool::SessionPool;
 
 /// Error codes for a missing table and a missing schema.
@@ -179,7 +180,7 @@ impl Ownership {
         request: &AcquireRequest,
         owner_name: &str,
     ) -> Result<Option<(FenceRow, Epoch)>, Error> {
-        let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
+        let Some(found) = fence_row::read(session, &self.meta, &request.job).await? else {
             return Ok(None);
         };
         refuse_foreign(&found, &request.job, &request.cluster_id, &request.instance)?;
@@ -209,7 +210,7 @@ impl Ownership {
         session.execute("BEGIN").await?;
         let lock = format!("SELECT epoch FROM {fence} WHERE {} FOR UPDATE", job_condition(job));
         session.first::<u64>(lock).await?;
-        if let Some(found) = fence::read(session, &self.meta, job).await? {
+        if let Some(found) = fence_row::read(session, &self.meta, job).await? {
             refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
         }
         session.execute(self.meta.purge_statement(job)).await?;
@@ -218,7 +219,7 @@ impl Ownership {
     }
 
     async fn take_over(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
-        let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
+        let Some(found) = fence_row::read(session, &self.meta, &request.job).await? else {
             return Ok(None);
         };
         if found.cluster_id == request.cluster_id && found.instance == request.instance {
@@ -241,12 +242,12 @@ impl OwnershipStore for Ownership {
         let mut session = self.pool.borrow().await?;
         // Do not check first whether the table exists. A table that is briefly hidden from the account would look missing,
         // and the owner would appear to have lost the fence.
-        let mut read = fence::read(&mut session, &self.meta, job).await;
+        let mut read = fence_row::read(&mut session, &self.meta, job).await;
         if matches!(read, Err(Error::Lost { .. })) {
             // An outage has ended the idle sessions. The pool now discards them, and a new one shows whether the server is back.
             drop(session);
             session = self.pool.borrow().await?;
-            read = fence::read(&mut session, &self.meta, job).await;
+            read = fence_row::read(&mut session, &self.meta, job).await;
         }
         match read {
             Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
@@ -331,7 +332,7 @@ impl OwnershipStore for Ownership {
 pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, instance: &JobInstanceId) -> Result<(), Error> {
     let meta = Meta::new(meta_schema);
     fence::prepare_control(session).await?;
-    if let Some(found) = fence::read(session, &meta, job)
+    if let Some(found) = fence_row::read(session, &meta, job)
         .await?
         .filter(|found| found.instance == *instance)
     {

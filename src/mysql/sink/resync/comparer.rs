@@ -11,18 +11,17 @@ use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
 use crate::core::apply::soft_delete::mark_deleted;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::resync::ownership::{OtherWriters, OwnedRows};
 use crate::core::resync::row_hasher::RowHasher;
 use crate::core::resync::target_range::{ListingMatch, SummaryMatch};
-use crate::core::row::change::{Change, Key, Row};
+use crate::core::row::change::{Change, Key};
 use crate::core::row::key::key_of;
+use crate::core::row::layout::Row;
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncStep, RowHash, StepContent};
 use crate::core::table::transform::ColumnRole;
-use crate::mysql::canonical;
 use crate::mysql::error::Error;
-use crate::mysql::quote;
 use crate::mysql::sink::conflicts::local_writes::ChangeKind;
 use crate::mysql::sink::conflicts::stale_tables::StaleTable;
 use crate::mysql::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
@@ -31,7 +30,7 @@ use crate::mysql::sink::target::Target;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, force_index};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::session::check_server;
-use crate::mysql::unix_us;
+use crate::mysql::{canonical, quote, unix_us};
 
 /// Rows per query when a range is read. It exceeds the rows of a chunk, so that one query normally suffices.
 const PAGE_ROWS: usize = 60_000;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::table::schema::TableName;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::FAILING_EXPRESSION;
 use crate::mysql::schema::inspect;
@@ -18,7 +18,7 @@ use crate::mysql::session::Session;
 use crate::mysql::session_settings::SessionPurpose;
 use crate::mysql::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
 use crate::mysql::sink::rows::load_data;
-use crate::mysql::sink::rows::packet::{Packet, PacketError};
+use crate::mysql::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
 use crate::mysql::sink::rows::row_events::{format_description, is_row_event};
 use crate::mysql::sink::rows::spill::spill;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
@@ -29,12 +29,8 @@ const PACKET_BYTES: usize = 1 << 20;
 /// Maximum statements per packet. All statements in a packet share one timeout, and each statement on a keyless table scans the
 /// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
 const PACKET_STATEMENTS_MAX: usize = 16;
-/// Longest wait for the replies to a packet of row statements (guess; each lock wait times out after 2 s).
-pub(super) const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
 const EMPTY_ROWS: u64 = 50_000;
-/// Operation name of a statement that changes a session variable for the following statements.
-pub(super) const CHANGES_SETTINGS: &str = "change of a session setting";
 /// Restores the settings after a `CHANGES_SETTINGS` statement, in case a failure skipped the statement that normally restores
 /// them.
 const RESTORE_SETTINGS: &str = "SET SESSION time_zone = '+00:00', foreign_key_checks = 0";

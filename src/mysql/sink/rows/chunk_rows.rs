@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::core::row::change::Row;
+use crate::core::row::layout::Row;
 use crate::core::stream::item::Chunk;
 use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;

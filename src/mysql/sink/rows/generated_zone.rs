@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
-use crate::core::apply::group::GroupTable;
+use crate::core::apply::group_tables::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
 use crate::core::schema::index::Index;
 use crate::mysql::error::Error;
-use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
+use crate::mysql::sink::rows::packet::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 
 pub(crate) const COMPARISON: &str = "comparison of generated columns";

@@ -7,11 +7,11 @@ use std::fmt::Write as _;
 
 use crate::core::json::text::type_codes;
 use crate::core::json::tree::JsonTree;
-use crate::core::row::value::ValueError;
+use crate::core::row::error::ValueError;
 use crate::mysql::canonical::json_types;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote::push_hex;
-use crate::mysql::sink::rows::literal::push_text;
+use crate::mysql::sink::rows::text_literal::push_text;
 
 /// Maximum number of digits that every server parses exactly from JSON text. An integer with this many digits fits in a double
 /// without loss.

@@ -7,14 +7,14 @@
 use std::fmt::Write as _;
 
 use crate::core::json::stored_text;
-use crate::core::row::value::{DateTimeValue, Value, ValueError};
+use crate::core::row::error::ValueError;
+use crate::core::row::temporal::DateTimeValue;
+use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote::{date, date_time, push_hex, time};
 use crate::mysql::sink::rows::json_literal;
-
-/// Character sets that encode printable ASCII characters with the same bytes as ASCII.
-const ASCII_COMPATIBLE: [&str; 4] = ["utf8mb4", "utf8mb3", "latin1", "ascii"];
+use crate::mysql::sink::rows::text_literal::push_text;
 
 /// Appends the literal of a value; `None` is NULL.
 pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(), ValueError> {
@@ -111,23 +111,6 @@ pub(super) fn comparand(kind: &ColumnKind, quoted_name: &str) -> String {
     match kind {
         ColumnKind::Set { members } if members.len() > 63 => format!("CAST({quoted_name} AS UNSIGNED)"),
         _ => quoted_name.to_owned(),
-    }
-}
-
-/// Appends a string literal: `'text'` for plain ASCII, otherwise `_charset x'…'`.
-pub(super) fn push_text(sql: &mut String, charset: Option<&str>, bytes: &[u8]) {
-    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && *byte != b'\\' && *byte != b'\'';
-    match charset {
-        Some(charset) if ASCII_COMPATIBLE.contains(&charset) && bytes.iter().all(is_plain) => {
-            sql.push('\'');
-            sql.push_str(std::str::from_utf8(bytes).expect("printable ASCII is UTF-8"));
-            sql.push('\'');
-        }
-        Some(charset) => {
-            let _ = write!(sql, "_{charset} ");
-            push_hex(sql, bytes);
-        }
-        None => push_hex(sql, bytes),
     }
 }
 

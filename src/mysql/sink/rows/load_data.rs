@@ -11,13 +11,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mysql_async::prelude::Queryable;
 
-use crate::core::row::change::Row;
-use crate::core::row::value::{Value, ValueError};
+use crate::core::row::error::ValueError;
+use crate::core::row::layout::Row;
+use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::sink::rows::apply_session::ROWS_TIMEOUT;
 use crate::mysql::sink::rows::literal;
+use crate::mysql::sink::rows::packet::ROWS_TIMEOUT;
 use crate::mysql::sink::rows::statement::TableSql;
 
 /// Bytes of data per LOAD DATA statement, estimated to hold about as many rows as ten INSERT statements. Two such buffers are in

@@ -11,3 +11,4 @@ pub mod row_events;
 mod spill;
 pub mod statement;
 mod statement_template;
+pub mod text_literal;

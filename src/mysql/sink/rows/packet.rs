@@ -11,6 +11,12 @@ use mysql_async::prelude::Queryable;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
+/// Longest wait for the replies to a packet of row statements (guess; each lock wait times out after 2 s).
+pub(super) const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Operation name of a statement that changes a session variable for the following statements.
+pub(super) const CHANGES_SETTINGS: &str = "change of a session setting";
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Packet {
     sql: String,

@@ -16,10 +16,11 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 
 use crate::core::apply::conflict::RowCheck;
-use crate::core::apply::group::GroupTable;
+use crate::core::apply::group_tables::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::{Change, Row};
-use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
+use crate::core::row::change::Change;
+use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap};
+use crate::core::row::layout::{Row, is_set};
 use crate::core::schema::index::Index;
 use crate::core::sql::name::is_same_name;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};

@@ -9,18 +9,19 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
-use crate::core::apply::group::GroupTable;
+use crate::core::apply::group_tables::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::json::stored_text;
-use crate::core::row::change::Row;
-use crate::core::row::value::ValueError;
-use crate::core::table::schema::{ColumnKind, TableName};
+use crate::core::row::error::ValueError;
+use crate::core::row::layout::Row;
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::ColumnKind;
 use crate::core::table::transform::ColumnRole;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::sink::rows::statement_template::{RowSyntax, StatementTemplate, delete_template, lock_template, with_ignore};
-use crate::mysql::sink::rows::{json_literal, literal};
+use crate::mysql::sink::rows::{json_literal, literal, text_literal};
 
 mod in_order;
 
@@ -180,7 +181,7 @@ impl TableSql {
     fn push_literal(&self, sql: &mut String, at: usize, raw: Option<&[u8]>) -> Result<(), ValueError> {
         match raw {
             Some(raw) if self.is_json_text(at) => {
-                literal::push_text(sql, Some("utf8mb4"), stored_text::of(raw)?.as_bytes());
+                text_literal::push_text(sql, Some("utf8mb4"), stored_text::of(raw)?.as_bytes());
                 Ok(())
             }
             _ => literal::push(sql, &self.table.schema.columns[at], raw),

@@ -4,7 +4,8 @@
 //! as SQL, and `peer check` calls it for an account that cannot send row events. The check is read-only.
 
 use crate::core::row::cascade::find_deep_cascade;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::schema::cascades::has_unlogged_cascades;
 use crate::mysql::session::Session;

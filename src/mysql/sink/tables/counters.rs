@@ -6,7 +6,7 @@
 
 use tracing::{info, warn};
 
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;

@@ -7,7 +7,8 @@ use tracing::warn;
 
 use crate::core::schema::safety::is_doubtful_check;
 use crate::core::schema::server::ServerVersion;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::tables::{create, ddl_session};

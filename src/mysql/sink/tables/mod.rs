@@ -5,6 +5,5 @@ pub(crate) mod counters;
 pub(crate) mod create;
 pub(crate) mod ddl_session;
 pub(crate) mod doubtful_checks;
-pub(crate) mod foreign_charsets;
 pub(crate) mod shared;
 pub(crate) mod triggers;

@@ -10,7 +10,7 @@
 use tracing::warn;
 
 use crate::core::scope::online_tool::is_tool_trigger;
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;

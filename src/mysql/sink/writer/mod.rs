@@ -4,7 +4,8 @@
 
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
 use crate::core::stream::item::{Chunk, TxnPart};
 use crate::mysql::error::Error;
 use crate::mysql::sink::committer::Committer;

@@ -3,7 +3,7 @@
 //! `reader` uses this for statements that the assembler cannot decode. Only MySQL knows its own conversions. A text that does not
 //! survive the round trip byte for byte is left unchanged.
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::schema::collation::SqlCollation;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -13,7 +13,7 @@ use mysql_common::packets::{ComRegisterSlave, GnoInterval, Sid, Tag};
 use tokio::time::timeout;
 
 use crate::core::ids::{ClusterId, JobId};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::stable_hash::{hash64, uuid_of};
 use crate::core::stream::position::{DumpStart, FIRST_EVENT};
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionSet};

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::core::job::spec::{DatabaseSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::stable_hash::uuid_of;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;

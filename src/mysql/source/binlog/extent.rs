@@ -1,6 +1,6 @@
 //! Which transactions a server has in its binlog, and for how long it keeps them.
 
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::stream::retention::BinlogExtent;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::dump_feed::FeedItem;

@@ -1,6 +1,6 @@
 //! Entry point for the fuzz targets: decodes binlog bytes into changes.
 
-use crate::core::row::change::Row;
+use crate::core::row::layout::Row;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::mysql::source::binlog::dump_feed::FeedItem;

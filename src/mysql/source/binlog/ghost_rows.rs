@@ -9,9 +9,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::core::row::change::Change;
+use crate::core::sql::name::TableName;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::schema_change::{Ddl, DdlStep};
-use crate::core::table::schema::{SchemaId, TableName};
+use crate::core::table::schema::SchemaId;
 
 /// The placeholder ID shared by all ghost tables. It is never assigned to a replicated table.
 pub(crate) const GHOST: SchemaId = SchemaId(u32::MAX - 1);

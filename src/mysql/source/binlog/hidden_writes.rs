@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 
 use crate::core::ddl::row_statement::analyse;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::sql::name::TableName;
 use crate::core::sql::token::{Escapes, SqlToken, characters, tokens};
-use crate::core::stream::position::{BinlogPosition, is_at_or_after};
-use crate::core::table::schema::TableName;
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::{DatabaseSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::position::{DumpStart, FIRST_EVENT};
 use crate::core::stream::retention::BinlogExtent;
@@ -15,8 +15,7 @@ use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::session::Session;
-use crate::mysql::source::binlog::dump_connection::DumpConnection;
-use crate::mysql::source::binlog::dump_connection::{ReaderOptions, explain, open_dump_at};
+use crate::mysql::source::binlog::dump_connection::{DumpConnection, ReaderOptions, explain, open_dump_at};
 use crate::mysql::source::binlog::dump_feed::FeedItem;
 use crate::mysql::source::binlog::event::{Query, Verb, kind};
 use crate::mysql::source::binlog::marks::{Mark, TransactionMarks};

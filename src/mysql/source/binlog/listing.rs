@@ -9,7 +9,8 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, FromRowError};
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::position::{BinlogPosition, FIRST_EVENT, is_at_or_after};
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use crate::core::stream::position::FIRST_EVENT;
 use crate::core::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -1,8 +1,8 @@
 //! Lists the statements that may have changed a table's definition between two points in the source's binlog.
 
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
-use crate::core::stream::position::{BinlogPosition, is_at_or_after};
-use crate::core::table::schema::TableName;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::event::Verb;

@@ -5,7 +5,8 @@ use std::io::Read;
 use flate2::read::ZlibDecoder;
 
 use crate::core::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
-use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, EVENT_BYTES_MAX, Query, kind};
+use crate::mysql::source::binlog::byte_cursor::ByteCursor;
+use crate::mysql::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, Query, kind};
 use crate::mysql::source::binlog::xid::Xid;
 
 const STANDALONE: usize = 0x01;

@@ -5,7 +5,8 @@
 
 use mysql_common::binlog::events::GtidEvent;
 
-use crate::core::stream::position::{BinlogPosition, FIRST_EVENT};
+use crate::core::stream::binlog_position::BinlogPosition;
+use crate::core::stream::position::FIRST_EVENT;
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
 use crate::mysql::source::binlog::event::{CorruptEvent, Event, kind, rotation};
 use crate::mysql::source::binlog::listing::full_offset;

@@ -1,6 +1,7 @@
 //! The binary log: from the server's bytes to transactions.
 
 pub(crate) mod assembler;
+pub mod byte_cursor;
 pub(crate) mod client_charset;
 pub mod delivery;
 mod details;
@@ -32,6 +33,7 @@ pub mod reader;
 pub(crate) mod recording;
 pub(crate) mod router;
 pub(crate) mod rows_event;
+pub mod rows_head;
 pub(crate) mod scope;
 pub(crate) mod start_definitions;
 pub(crate) mod start_position;

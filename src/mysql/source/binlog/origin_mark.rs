@@ -6,10 +6,12 @@
 use std::sync::{Arc, LazyLock};
 
 use crate::core::ids::JobName;
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
+use crate::core::row::layout::Row;
+use crate::core::sql::name::TableName;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -6,10 +6,11 @@
 //! those columns.
 
 use crate::core::row::change::Change;
-use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
-use crate::core::row::layout::RowError;
-use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
-use crate::mysql::source::binlog::rows_event::{RowsError, RowsHead};
+use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap};
+use crate::core::row::layout::{RowError, is_set};
+use crate::mysql::source::binlog::byte_cursor::ByteCursor;
+use crate::mysql::source::binlog::event::{CorruptEvent, kind};
+use crate::mysql::source::binlog::rows_head::{RowsError, RowsHead};
 use crate::mysql::source::binlog::scope::{OmittedValue, ScopeTable};
 
 /// Option bit before an image: JSON values may be partial updates.
@@ -198,7 +199,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::core::row::change::Row;
+    use crate::core::row::layout::Row;
     use crate::core::row::layout::tests::table_of;
     use crate::core::table::mapping::TableMap;
     use crate::core::table::schema::{ColumnKind, SchemaId};

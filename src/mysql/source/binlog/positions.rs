@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::position::{BinlogPosition, FIRST_EVENT, is_at_or_after};
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use crate::core::stream::position::FIRST_EVENT;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

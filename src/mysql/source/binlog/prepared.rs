@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::stream::position::{BinlogPosition, is_at_or_after};
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::mysql::source::binlog::xid::Xid;
 

@@ -3,8 +3,8 @@
 //! `assembler` uses them for DDL statements. Decoding stops at an unknown variable, because its length is unknown; the variables
 //! that matter here precede newer ones.
 
-use crate::core::stream::schema_change::DdlSession;
-use crate::mysql::source::binlog::event::ByteCursor;
+use crate::core::schema::session::DdlSession;
+use crate::mysql::source::binlog::byte_cursor::ByteCursor;
 
 /// The value that the server writes in place of the schema count when it does not list the updated schemas
 /// (`OVER_MAX_DBS_IN_EVENT_MTS`).

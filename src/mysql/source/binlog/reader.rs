@@ -3,9 +3,9 @@
 //! It pulls entries from a `subscription`, which `assembler` turns into a job's transactions; `mysql::stages::pump` calls `next`.
 //! After an error the reader is unusable, and a new one starts after the last applied transaction.
 
-use crate::core::job::spec::{DatabaseSpec, SinkSpec, address};
-pub use crate::core::scope::selector::TableSelector;
-use crate::core::stream::position::BinlogPosition;
+use crate::core::job::database::{DatabaseSpec, address};
+use crate::core::job::spec::SinkSpec;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
@@ -13,11 +13,11 @@ use crate::mysql::schema::cascades::has_unlogged_cascades;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
-pub use crate::mysql::source::binlog::dump_connection::{ReaderOptions, replica_uuid, server_id};
+use crate::mysql::source::binlog::dump_connection::ReaderOptions;
 use crate::mysql::source::binlog::dumps::{DumpIdentities, Dumps};
 use crate::mysql::source::binlog::hidden_writes::HiddenWrites;
 use crate::mysql::source::binlog::router::Interest;
-pub use crate::mysql::source::binlog::scope::Scope;
+use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::subscription::Subscription;
 use crate::mysql::source::session;
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::core::stream::position::BinlogPosition;
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::delivery::{Delivery, DeliverySender, Urgency};
 use crate::mysql::source::binlog::dump_feed::FeedItem;

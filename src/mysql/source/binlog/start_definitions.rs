@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use crate::core::ddl::scope::{ReplicatedNames, TableImpact};
 use crate::core::ddl::statement::{self, DdlStatement};
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::database::DatabaseSpec;
+use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::selector::TableSelector;
-use crate::core::stream::position::{BinlogPosition, is_at_or_after};
+use crate::core::sql::name::TableName;
+use crate::core::stream::binlog_position::{BinlogPosition, is_at_or_after};
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::TableName;
 use crate::core::wall_time::rfc3339;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect;

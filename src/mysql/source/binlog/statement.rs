@@ -8,12 +8,13 @@ use std::borrow::Cow;
 
 use crate::core::ddl::scope::TableImpact;
 use crate::core::redactable::Redactable;
-use crate::core::schema::change::ChangeIntent;
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::schema::session::DdlSession;
 use crate::core::sql::client_charset::needs_conversion;
 use crate::core::sql::token::ParseMode;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
+use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::stream::transaction_set::TransactionId;
 use crate::mysql::flavor::UTF8MB4_GENERAL_CI;
 use crate::mysql::source::binlog::event::{Query, digest};

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tracing::info;
 
-use crate::core::job::spec::{DatabaseSpec, address};
+use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::stream::transaction_set::TransactionSet;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::delivery::{Delivery, DeliveryReceiver};

@@ -8,9 +8,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::core::schema::constraint::ForeignKey;
+use crate::core::sql::name::TableName;
 use crate::core::stream::transaction_set::TransactionId;
-use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
-use crate::mysql::source::binlog::event::{ByteCursor, CorruptEvent, kind};
+use crate::core::table::schema::{ColumnKind, Storage, TableSchema};
+use crate::mysql::source::binlog::byte_cursor::ByteCursor;
+use crate::mysql::source::binlog::event::{CorruptEvent, kind};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::scope::{HIDDEN_COLUMN, Scope, ScopeTable};
 

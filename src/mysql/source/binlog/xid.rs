@@ -8,7 +8,7 @@ use std::fmt;
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-use crate::mysql::source::binlog::event::ByteCursor;
+use crate::mysql::source::binlog::byte_cursor::ByteCursor;
 
 /// Longest part of an xid in bytes (mysql: `MAXGTRIDSIZE`, `MAXBQUALSIZE`).
 const PART_BYTES_MAX: usize = 64;

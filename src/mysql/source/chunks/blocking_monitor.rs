@@ -11,8 +11,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::table::schema::TableName;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::sql::name::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::TIME_LIMIT_EXCEEDED;
 use crate::mysql::quote;

@@ -13,11 +13,14 @@ use tracing::info;
 
 use crate::core::copy::table_copy::{ReadRows, ScanPiece, ScanView};
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::job::spec::{DatabaseSpec, ThreadLimit};
+use crate::core::job::database::DatabaseSpec;
+use crate::core::job::spec::ThreadLimit;
 use crate::core::redactable::redactable;
 use crate::core::row::auto_increment::counter_column;
-use crate::core::row::change::{Key, Row};
-use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::row::change::Key;
+use crate::core::row::layout::Row;
+use crate::core::stream::binlog_position::BinlogPosition;
+use crate::core::stream::position::Position;
 use crate::core::table::schema::{RowKey, TableSchema};
 use crate::core::table::transform::ColumnRole;
 use crate::core::verify::request::query_timeout;

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use crate::core::filter::input::set_text;
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId};
 use crate::mysql::error::Error;

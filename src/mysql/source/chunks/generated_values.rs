@@ -10,8 +10,7 @@ use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 
-use crate::core::row::change::Row;
-use crate::core::row::layout::RowLayout;
+use crate::core::row::layout::{Row, RowLayout};
 use crate::core::table::recomputation::add_inputs;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::canonical::encode_value;

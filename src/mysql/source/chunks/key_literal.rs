@@ -4,7 +4,8 @@
 //! in UTC and allow zero dates. To write rows, use `sink::rows::literal` instead.
 
 use crate::core::row::value::Value;
-use crate::core::table::schema::{Column, TableName};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::Column;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 

@@ -6,13 +6,15 @@
 
 use std::collections::HashMap;
 
-use crate::core::copy::copy_state::{BoundaryOrder, KeyComparison};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::copy::copy_state::KeyComparison;
+use crate::core::copy::table_copy::BoundaryOrder;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::data_type::DataType;
-use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
+use crate::core::sql::name::TableName;
+use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;

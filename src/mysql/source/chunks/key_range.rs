@@ -230,7 +230,8 @@ fn bound(columns: &[RangeColumn<'_>], values: &[KeyValueSql], inner: &str, last:
 mod tests {
     use super::*;
     use crate::core::schema::TableDefinition;
-    use crate::core::table::schema::{TableName, parsed};
+    use crate::core::sql::name::TableName;
+    use crate::core::table::schema::parsed;
 
     fn table(columns: &str) -> (TableSchema, RowKey) {
         let table = TableSchema::defined(

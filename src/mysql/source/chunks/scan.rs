@@ -12,9 +12,10 @@ use tracing::warn;
 
 use crate::core::copy::chunk_size::TARGET_BYTES;
 use crate::core::copy::table_copy::{ScanPiece, ScanView};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
+use crate::core::sql::name::TableName;
 use crate::core::stream::position::Position;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::canonical::{self, RowEncoder};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

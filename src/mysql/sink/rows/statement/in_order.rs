@@ -11,14 +11,15 @@ use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
 use crate::core::json::diff::{self, JsonOperation};
-use crate::core::row::change::{Change, Row};
+use crate::core::row::change::Change;
+use crate::core::row::error::ValueError;
 use crate::core::row::image::{JSON_CHANGES, PartialRow};
-use crate::core::row::value::ValueError;
+use crate::core::row::layout::Row;
 use crate::core::table::schema::ColumnKind;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::sink::rows::apply_session::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::literal;
+use crate::mysql::sink::rows::packet::CHANGES_SETTINGS;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, TableSql};
 use crate::mysql::sink::rows::statement_template::with_ignore;
 
@@ -258,7 +259,7 @@ impl TableSql {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::group::GroupTable;
+    use crate::core::apply::group_tables::GroupTable;
     use crate::core::row::layout::RowLayout;
     use crate::core::row::layout::tests::table_of;
     use crate::core::table::schema::{SchemaId, TableSchema};

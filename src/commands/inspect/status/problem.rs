@@ -7,7 +7,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::JobSituation;
 use crate::core::job::status::ErrorReport;
 
-pub(super) struct Problem<'a> {
+pub(crate) struct Problem<'a> {
     /// The error that `detail` and `fix` come from, if there is one.
     pub error: Option<&'a ErrorReport>,
     pub code: Option<ErrorCode>,
@@ -17,7 +17,7 @@ pub(super) struct Problem<'a> {
 }
 
 impl<'a> Problem<'a> {
-    pub(super) fn find(view: &'a StatusView) -> Option<Self> {
+    pub(crate) fn find(view: &'a StatusView) -> Option<Self> {
         let name = &view.name;
         let retried = view.retries.first().map(|retry| &retry.error);
         let problem = match (view.health.situation, &view.failure) {

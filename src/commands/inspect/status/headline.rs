@@ -4,8 +4,8 @@
 //! by an alert, so it uses the names from the job file and avoids our internal terms.
 
 use crate::commands::inspect::explain::title;
-use crate::commands::inspect::problem::Problem;
 use crate::commands::inspect::status::StatusView;
+use crate::commands::inspect::status::problem::Problem;
 use crate::commands::text::count;
 use crate::commands::time_format::{clock_time, since, span};
 use crate::core::health::evaluation::{ComparisonState, JobSituation};

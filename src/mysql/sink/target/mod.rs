@@ -5,44 +5,34 @@
 //! with `is_connection_gone`, or a cancelled call, the `Target` must not be used again. The job is then acquired again, and
 //! progress shows what was committed.
 
-use std::convert::Infallible;
+pub mod sink;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use tokio_util::sync::CancellationToken;
 
 use crate::core::apply::group::Group;
-use crate::core::check::finding::Finding;
-use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
-use crate::core::job::spec::JobSpec;
+use crate::core::ids::Seq;
 use crate::core::ownership::fence::AcquireRequest;
+use crate::core::sql::name::TableName;
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::scope_change::ScopeChange;
-use crate::core::table::schema::TableName;
-use crate::flow::error::FlowError;
-use crate::flow::sink::meter::{SinkMeter, StallSource};
-use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
-use crate::mysql::session::Session;
-use crate::mysql::sink::applier::Applier;
 use crate::mysql::sink::committed_progress::CommittedProgress;
 use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState};
-use crate::mysql::sink::ddl::pending_indexes::relax_unique_keys;
 use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
 use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::table_manager::TableManager;
-use crate::mysql::sink::tables::doubtful_checks;
 use crate::mysql::sink::target_server::TargetSpec;
 use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
-use crate::mysql::sink::{lock_waits, preflight};
 
 #[derive(Debug)]
 pub struct Target {
@@ -245,111 +235,5 @@ impl Target {
             self.committer.close_idle().await?;
         }
         self.queue.close_idle(self.committer.owner()).await
-    }
-}
-
-impl Sink for Target {
-    type Spec = TargetSpec;
-    type Ownership = Ownership;
-
-    fn ownership(spec: &TargetSpec) -> Ownership {
-        spec.ownership()
-    }
-
-    async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
-        let mut session = Session::connect(&spec.sink().endpoint).await?;
-        let findings = preflight::precheck_target(&mut session, job, spec.sink()).await;
-        session.close().await;
-        Ok(findings?)
-    }
-
-    async fn unreachable(spec: &TargetSpec, meter: &SinkMeter) -> FlowError {
-        spec.lost(|doubt| meter.set_cause(StallSource::TargetAddress, doubt))
-            .await
-            .into()
-    }
-
-    async fn diagnose(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
-        lock_waits::watch(spec, job, meter).await
-    }
-
-    async fn acquire(spec: &TargetSpec, request: AcquireRequest) -> Result<Self, FlowError> {
-        Ok(Self::acquire(spec, request).await?)
-    }
-
-    fn epoch(&self) -> Epoch {
-        self.committer.owner_ref().epoch()
-    }
-
-    fn server_id(&self) -> &str {
-        self.committer.owner_ref().server_uuid()
-    }
-
-    fn progress(&self) -> &Progress {
-        self.committer.committed().get()
-    }
-
-    fn conflicts(&self) -> u64 {
-        self.committer.committed().conflicts().last
-    }
-
-    fn previous_crashes(&self) -> u32 {
-        self.committer.owner_ref().previous_crashes()
-    }
-
-    async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
-        Ok(self.committer.owner().record_source(source).await?)
-    }
-
-    async fn apply(
-        &mut self,
-        job: &ApplyJob,
-        items: ItemReceiver,
-        report: &SinkReporter,
-        stop: &CancellationToken,
-    ) -> Result<StreamEnd, FlowError> {
-        let were_needed = self.tables.needs_full_images();
-        let ended = Applier::new(self, job, report).run(items, stop).await;
-        let blocked = self.conflicts.stale().take_blocked();
-        self.conflicts.forget_tables();
-        if let Some((id, keys)) = blocked {
-            self.large().abort().await?;
-            report.meter().set_large_transaction(None);
-            relax_unique_keys(id, &keys, &mut self.committer).await?;
-            return Ok(StreamEnd::SchemaChanged);
-        }
-        let error = ended.as_ref().err().and_then(FlowError::database_error);
-        if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
-            doubtful_checks::disable(self.committer.owner(), &check).await?;
-            report.meter().set_large_transaction(None);
-            return Ok(StreamEnd::SchemaChanged);
-        }
-        match ended {
-            Err(error) if self.tables.needs_full_images() && !were_needed => {
-                report.meter().set_large_transaction(None);
-                Ok(StreamEnd::FullImagesNeeded(error))
-            }
-            ended => ended,
-        }
-    }
-
-    /// Does the work that continues while the job has no source and nothing is in flight. Pending indexes are still built,
-    /// because users may need the target if the source is down.
-    async fn idle(&mut self, meter: &SinkMeter) -> Result<(), FlowError> {
-        if let Some(row) = self.build_pending_indexes().await? {
-            meter.copied(&row);
-        }
-        Ok(self.maintain(true).await?)
-    }
-
-    async fn release(mut self) -> Result<(), FlowError> {
-        let ending = self.indexes.end(self.committer.owner()).await;
-        self.queue.close().await;
-        Ok(self.committer.close().await.release(ending).await?)
-    }
-
-    async fn close(self) {
-        self.queue.close().await;
-        self.committer.close().await;
     }
 }

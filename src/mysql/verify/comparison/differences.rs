@@ -10,9 +10,9 @@ use data_encoding::HEXLOWER;
 
 use crate::core::disposition::Disposition;
 use crate::core::json::stored_text;
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::Key;
 use crate::core::row::key::key_of;
-use crate::core::row::layout::RowLayout;
+use crate::core::row::layout::{Row, RowLayout};
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, TableSchema};
 use crate::core::verify::report::{ColumnDifference, ListedDifference, Repair};

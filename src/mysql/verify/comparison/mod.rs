@@ -7,6 +7,8 @@
 //!
 //! Ranges require that both servers sort the key alike. Otherwise each side lists its keys, and the other side looks them up.
 
+pub(super) mod differences;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,23 +22,23 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::database::DatabaseSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::Key;
+use crate::core::sql::name::TableName;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableSchema;
 use crate::core::verify::outline;
-use crate::core::verify::report::ExtraRows;
-use crate::core::verify::report::{ListedDifference, TableResult, VerifyReport};
+use crate::core::verify::report::{ExtraRows, ListedDifference, TableResult, VerifyReport};
 use crate::core::verify::request::{KEYS_MAX, ROWS_MAX, RowDigest, RowsRequest, RowsResponse};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
-use crate::mysql::verify::differences::key_text;
+use crate::mysql::verify::comparison::differences::key_text;
 use crate::mysql::verify::digester_pool::{DigesterPool, PooledDigester};
-use crate::mysql::verify::row_digest::too_many_differences;
+use crate::mysql::verify::limits::too_many_differences;
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
 const RANGE_ROWS: u64 = 10_000;

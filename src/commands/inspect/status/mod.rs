@@ -3,6 +3,9 @@
 //! Measurements come from the owner's report, and the rest from the job table, gossip and placement. A value that this peer does
 //! not know is `None`, never zero.
 
+pub(crate) mod headline;
+pub(crate) mod problem;
+
 use std::sync::LazyLock;
 
 use futures_util::future::join_all;
@@ -16,11 +19,11 @@ use crate::commands::PeerCommand;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::inspect::headline::{headline, summary};
 use crate::commands::inspect::history::ConcurrentView;
+use crate::commands::inspect::status::headline::{headline, summary};
 use crate::commands::job_change::live_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
-use crate::commands::text::non_empty;
+use crate::commands::text::{non_empty, with_peer_names};
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
@@ -30,17 +33,19 @@ use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::ids::JobName;
+use crate::core::job::database::address;
 use crate::core::job::merge::EffectiveState;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
-use crate::core::job::spec::{SinkSpec, Task, address};
+use crate::core::job::remedy_commands;
+use crate::core::job::spec::{SinkSpec, Task};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
     Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
     SourceStatus, TableProgress, TaskTotals,
 };
 use crate::core::job::task_report::{RetryReport, TaskReport};
-use crate::core::member::{Member, name_of, with_names};
+use crate::core::member::{name_of, with_names};
 use crate::core::placement::explanation::Explanation;
 use crate::core::placement::ranking::Ranking;
 use crate::core::redactable::{Redactable, redactable};
@@ -546,7 +551,11 @@ impl FailureView {
             .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
         let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
         let job = &record.name;
-        let commands = cause.error.remedy.as_ref().map(|remedy| remedy.commands(record));
+        let commands = cause
+            .error
+            .remedy
+            .as_ref()
+            .map(|remedy| remedy_commands::commands(remedy, record));
         let commands = commands.unwrap_or_default();
         let mut error = with_commands(cause.error.clone(), record);
         if error.fix.is_empty() {
@@ -572,21 +581,12 @@ impl FailureView {
     }
 }
 
-/// Replaces the peer ids in the report's messages with peer names.
-pub(super) fn with_peer_names(mut report: TaskReport, roster: &[Member]) -> TaskReport {
-    let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
-    for error in report.errors.iter_mut().chain(retries) {
-        error.edit_text(|text| with_names(roster, text));
-    }
-    if let Some(reason) = report.sink.as_mut().and_then(|sink| sink.reason.as_mut()) {
-        *reason = reason.map(|text| with_names(roster, text));
-    }
-    report
-}
-
 /// Completes the fix of an error with the job's name and the commands of its remedy.
 fn with_commands(mut error: ErrorReport, record: &JobRecord) -> ErrorReport {
-    let sentence = error.remedy.take().and_then(|remedy| remedy.sentence(record));
+    let sentence = error
+        .remedy
+        .take()
+        .and_then(|remedy| remedy_commands::sentence(&remedy, record));
     error.fix = error.fix.map(|fix| {
         let fix = with_job_name(fix, &record.name);
         match &sentence {

@@ -5,9 +5,10 @@
 //! next owner detects that.
 
 use crate::core::schema::TableDefinition;
-use crate::core::schema::change::{ChangeIntent, TableChange};
-use crate::core::sql::name::is_same_name;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::schema::change::TableChange;
+use crate::core::schema::intent::ChangeIntent;
+use crate::core::sql::name::{TableName, is_same_name};
+use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::{create, ddl_session};

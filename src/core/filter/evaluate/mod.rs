@@ -3,15 +3,17 @@
 //! Used by `core::filter::row_filter`. Only certain results are returned: wherever the server might decide differently
 //! (collation, rounding, overflow), the result is `Unknown`, and the server evaluates that row.
 
+mod call;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use crate::core::filter::call::call;
+use crate::core::filter::evaluate::call::call;
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
 use crate::core::filter::temporal::{parse_date_time, parse_time};
 use crate::core::filter::text_order::{Collation, TextOrder};
 use crate::core::filter::value_type::ValueType;
-use crate::core::row::value::DateTimeValue;
+use crate::core::row::temporal::DateTimeValue;
 
 /// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_IN_DOUBLE: u128 = 1 << 53;

@@ -4,6 +4,8 @@
 //! existing table is compared only by its columns and key, because whoever created it may have omitted features that this server
 //! does not support.
 
+pub mod foreign_charsets;
+
 use tracing::warn;
 
 use crate::core::check::finding::Severity;
@@ -12,15 +14,16 @@ use crate::core::redactable::Redactable;
 use crate::core::schema::TableDefinition;
 use crate::core::schema::server::ServerVersion;
 use crate::core::schema::translate::for_target;
+use crate::core::sql::name::TableName;
 use crate::core::stream::progress::ExistingRowsAction;
 use crate::core::table::compatibility;
-use crate::core::table::mapping::staging_name;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{Column, TableSchema};
+use crate::core::table::target_table::staging_name;
 use crate::mysql::error::Error;
 use crate::mysql::schema::inspect::{self, table_exists};
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::sink::tables::{counters, ddl_session, foreign_charsets};
+use crate::mysql::sink::tables::{counters, ddl_session};
 use crate::mysql::storage_engine::non_innodb_engine;
 use crate::mysql::{preflight, quote};
 

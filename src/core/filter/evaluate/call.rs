@@ -7,7 +7,7 @@ use crate::core::filter::evaluate::{FilterRow, Truth, Val, arithmetic, compare, 
 use crate::core::filter::expr::{Arithmetic, Comparison, Exact, Expr};
 use crate::core::filter::text_order::Collation;
 use crate::core::filter::value_type::ValueType;
-use crate::core::row::value::DateTimeValue;
+use crate::core::row::temporal::DateTimeValue;
 
 /// Evaluates a function call. Returns `Val::Unknown` if the server must evaluate it.
 pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {
