@@ -20,7 +20,7 @@ use crate::actors::requests::{check_request, health, privileged, remote_server, 
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::actors::verify::runs;
 use crate::core::access::provenance::Introducer;
-use crate::core::check::guard_context::GuardContext;
+use crate::core::check::other_jobs::guard_context;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
@@ -29,11 +29,12 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SourceStatus;
 use crate::core::member::find;
 use crate::flow::error::FlowError;
+use crate::flow::source::task::SourceArgs;
 use crate::gossip::{Departure, table_sync};
 use crate::mysql::credentials;
 use crate::mysql::group_primaries::with_primaries;
 use crate::mysql::stages::prerequisites;
-use crate::mysql::stages::source_flow::SourceArgs;
+use crate::mysql::stages::source_flow::MysqlSource;
 use crate::transport::accept::IncomingStream;
 use crate::transport::endpoint::IncomingStreams;
 use crate::transport::error::TransportError;
@@ -139,20 +140,23 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     let job = JobId::new(request.job, request.incarnation);
     let table = own.jobs().clone();
     let guarded = spec.clone();
-    let guard = Arc::new(move || GuardContext::new(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
-    let flow = SourceArgs {
+    let guard = Arc::new(move || guard_context(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
+    let source = MysqlSource {
         relay: spec.source.relay_bytes.map(|_| own.me().relays().log_of(&job)),
+        cluster_id: own.me().cluster_id().clone(),
+        sources: own.me().sources().clone(),
+        guard,
+        spill: own.me().spill().clone(),
+    };
+    let flow = SourceArgs {
+        source: Box::new(source),
         job,
         rates: rates(spec.link.rate_bytes, shared_rate(&mut stream, &request.sink, own.me())),
         spec,
         progress,
         window_bytes: request.window_bytes,
-        cluster_id: own.me().cluster_id().clone(),
-        sources: own.me().sources().clone(),
-        guard,
         stream,
         budget_bytes: usize::try_from(own.me().window_bytes()).unwrap_or(usize::MAX),
-        spill: own.me().spill().clone(),
         wall: Arc::new(move || clock.now_rfc3339()),
         status: status_in,
     };

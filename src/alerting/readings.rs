@@ -11,7 +11,8 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::cutover::state::{Cutover, SourceViolation};
+use crate::core::cutover::server_command::SourceViolation;
+use crate::core::cutover::state::Cutover;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::{ComparisonState, JobHealth, JobSituation};
 use crate::core::health::summary::JobSummary;
@@ -180,7 +181,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::core::health::evaluation_tests::Fixture;
+    use crate::core::health::fixtures::Fixture;
     use crate::core::ids::Incarnation;
     use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;

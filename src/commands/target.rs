@@ -106,7 +106,7 @@ pub(super) fn target_error(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
 
     #[test]
     fn unreachable_target_error_explains_next_step() {

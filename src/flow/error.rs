@@ -7,6 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::core::apply::net_effect::FoldError;
+use crate::core::check::finding::{Finding, Severity, faults};
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
@@ -16,8 +17,7 @@ use crate::core::job::status::ErrorReport;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::flow::byte_channel::ChannelClosed;
-use crate::store::StoreError;
-use crate::transport::error::TransportError;
+use crate::store::error::StoreError;
 use crate::wire::error::WireError;
 
 /// Advice for a protocol error between two peers.
@@ -32,8 +32,12 @@ pub enum FlowError {
     #[error(transparent)]
     FenceLost(#[from] LostFence),
     /// The connection between the peers failed; the stream is gone.
-    #[error(transparent)]
-    Link(#[from] TransportError),
+    #[error("{message}")]
+    Link {
+        message: String,
+        fault: Box<Fault>,
+        disposition: Disposition,
+    },
     /// Data from the other peer cannot be decoded, which makes the stream unusable.
     #[error(transparent)]
     Wire(#[from] WireError),
@@ -178,7 +182,7 @@ impl FlowError {
             error if error.is_fixable_on_server() => Disposition::Replace,
             Self::Database(failure) => failure.disposition,
             Self::FenceLost(_) => Disposition::Superseded,
-            Self::Link(error) => error.disposition(),
+            Self::Link { disposition, .. } => *disposition,
             Self::Wire(error) => error.disposition(),
             Self::Reported { report, .. } => report.class,
             Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } | Self::Died(_) => {
@@ -196,7 +200,7 @@ impl FlowError {
             Self::FirstStart(error) => error.code(),
             Self::Database(failure) => failure.code,
             Self::FenceLost(_) => ErrorCode::FenceLost,
-            Self::Link(error) => error.fault().code,
+            Self::Link { fault, .. } => fault.code,
             Self::Reported { report, .. } => report.code,
             Self::Refused(faults) => faults.0.first().map_or(ErrorCode::OutOfOrder, |fault| fault.code),
             Self::Wire(_) => ErrorCode::MalformedPeerMessage,
@@ -231,7 +235,7 @@ impl FlowError {
             Self::Reported { report, .. } => report.fix.clone(),
             Self::Refused(faults) => joined(faults, |fault| fault.fix.clone()),
             Self::FenceLost(_) => LostFence::FIX.into(),
-            Self::Link(error) => error.fault().fix,
+            Self::Link { fault, .. } => fault.fix.clone(),
             Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
                 "No action needed: the job retries automatically. Check the network between the two peers if this persists."
                     .into()
@@ -335,6 +339,15 @@ fn format_faults(faults: &Faults) -> Redactable {
 fn joined(faults: &Faults, part: impl Fn(&Fault) -> Redactable) -> Redactable {
     let parts: Vec<Redactable> = faults.0.iter().map(part).filter(|part| !part.is_empty()).collect();
     Redactable::join(&parts, "; ")
+}
+
+/// Fails with all findings of severity `least` or worse.
+pub(crate) fn refuse(findings: &[Finding], least: Severity) -> Result<(), FlowError> {
+    let faults = faults(findings, least);
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(FlowError::Refused(faults))
 }
 
 #[cfg(test)]

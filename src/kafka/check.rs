@@ -15,13 +15,13 @@ use crate::core::job::database::TlsMode;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::commands::acl_commands;
 use crate::core::kafka::fence::FenceRefusal;
+use crate::flow::login_checks::{check_secret, is_loopback};
 use crate::kafka::client::cluster::{KafkaClient, TopicFacts};
 use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::{connect, producer_settings};
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic;
 use crate::kafka::topics::{self, RequiredTopic};
-use crate::mysql::preflight::{check_secret, is_loopback};
 
 pub(crate) async fn check(sink: &KafkaSink, question: &CheckRequest) -> Vec<Finding> {
     let mut check = ClusterCheck {

@@ -8,10 +8,10 @@ use rustls_pki_types::pem::PemObject;
 use crate::core::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use crate::core::job::kafka_sink::{KafkaSink, SaslMechanism};
 use crate::core::stable_hash::hex256;
+use crate::flow::credentials::{Credentials, credentials_of};
 use crate::kafka::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
 use crate::kafka::client::producer::ProducerSettings;
 use crate::kafka::error::KafkaError;
-use crate::mysql::credentials::{Credentials, credentials_of};
 
 /// Connects and logs in. The secret is reread on every call.
 ///

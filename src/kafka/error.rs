@@ -11,11 +11,12 @@ use crate::core::format::error::FormatError;
 use crate::core::kafka::fence::FenceRefusal;
 use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::CorruptMeta;
+use crate::core::ownership::fence::{FenceRow, LostFence};
 use crate::core::size::format_time;
 use crate::core::sql::name::TableName;
+use crate::flow::credentials::UnusableSecret;
 use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
-use crate::mysql;
 
 const CLIENT_CERTIFICATE_FIX: &str = "on each machine that may run the sink, run `peer secret set NAME --for BROKER --use write \
     --client-cert FILE --client-key FILE --no-password`, and set client_certificate = { secret = \"NAME\" } under [sink]. If the \
@@ -25,9 +26,13 @@ const CLIENT_CERTIFICATE_FIX: &str = "on each machine that may run the sink, run
 pub enum KafkaError {
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// An error common to all kinds of target, concerning a secret or the fence.
     #[error(transparent)]
-    Common(#[from] mysql::error::Error),
+    Secret(#[from] UnusableSecret),
+    #[error(transparent)]
+    FenceLost(LostFence),
+    /// The meta topic holds the progress of a different job with the same name.
+    #[error("{0}")]
+    ForeignProgress(String),
     /// Connecting would send one of this machine's secrets to brokers that only the job file declares as trusted. No connection
     /// was opened.
     #[error("SASL PLAIN would send a secret's password to brokers that this machine has not verified")]
@@ -87,7 +92,9 @@ impl KafkaError {
                 let (code, expected, fix) = advice(error);
                 Fault::new(code, "Kafka", error.message(), expected, fix)
             }
-            Self::Common(error) => error.fault(),
+            Self::Secret(error) => error.fault(),
+            Self::FenceLost(_) => fault(ErrorCode::FenceLost, "target", "", LostFence::FIX),
+            Self::ForeignProgress(_) => fault(ErrorCode::ForeignProgress, "target", "", FenceRow::FOREIGN_PROGRESS_FIX),
             Self::Stdout(_) => fault(
                 ErrorCode::CopyFailed,
                 "standard output",
@@ -175,7 +182,8 @@ impl KafkaError {
 
     pub fn disposition(&self) -> Disposition {
         match self {
-            Self::Common(error) => error.disposition(),
+            Self::Secret(_) => Disposition::Replace,
+            Self::FenceLost(_) => Disposition::Superseded,
             Self::Client(ClientError::Unreachable(_)) => Disposition::Unavailable,
             Self::Client(ClientError::Fenced(_) | ClientError::Uncertain(_)) => Disposition::Retry,
             _ => Disposition::Fatal,
@@ -251,34 +259,33 @@ impl From<FenceRefusal> for KafkaError {
         match refusal {
             FenceRefusal::Purged => Self::Meta("the job was purged from the topic".into()),
             FenceRefusal::OtherJob(job) => Self::Meta(format!("the topic belongs to job `{job}`")),
-            FenceRefusal::Foreign(text) => mysql::error::Error::ForeignProgress { text }.into(),
-            FenceRefusal::Superseded { seen, found } => mysql::error::Error::FenceLost {
+            FenceRefusal::Foreign(text) => Self::ForeignProgress(text),
+            FenceRefusal::Superseded { seen, found } => Self::FenceLost(LostFence {
                 held: seen,
                 found: Some(found),
-            }
-            .into(),
+            }),
         }
     }
 }
 
 impl From<KafkaError> for FlowError {
     fn from(error: KafkaError) -> Self {
-        match error {
-            KafkaError::Common(error) => error.into(),
-            error => {
-                let fault = error.fault();
-                Self::Database(Box::new(DatabaseFailure {
-                    message: fault.found.map(|found| format!("{}: {found}", fault.object)),
-                    summary: None,
-                    gtid: None,
-                    code: fault.code,
-                    fix: fault.fix,
-                    remedy: None,
-                    disposition: error.disposition(),
-                    is_denied: error.is_denied(),
-                    cause: Box::new(error),
-                }))
-            }
-        }
+        let fault = error.fault();
+        let message = match error {
+            // These messages already name their object.
+            KafkaError::Secret(_) | KafkaError::FenceLost(_) | KafkaError::ForeignProgress(_) => fault.found,
+            _ => fault.found.map(|found| format!("{}: {found}", fault.object)),
+        };
+        Self::Database(Box::new(DatabaseFailure {
+            message,
+            summary: None,
+            gtid: None,
+            code: fault.code,
+            fix: fault.fix,
+            remedy: None,
+            disposition: error.disposition(),
+            is_denied: error.is_denied(),
+            cause: Box::new(error),
+        }))
     }
 }

@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::core::job::database::DatabaseSpec;
+use crate::flow::credentials::Credentials;
 use crate::mysql::authentication::Identity;
-use crate::mysql::credentials::Credentials;
 use crate::mysql::error::Error;
 use crate::mysql::login::{ClientOptions, PendingLogin};
 use crate::mysql::packet_socket::{PacketSocket, Socket};

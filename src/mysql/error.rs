@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::config::secrets::SecretError;
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
@@ -19,6 +18,7 @@ use crate::core::job::remedy::Remedy;
 use crate::core::ownership::fence::LostFence;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::sql::name::TableName;
+use crate::flow::credentials::UnusableSecret;
 use crate::flow::error::{DatabaseFailure, FlowError};
 
 #[derive(Clone, Debug, Error)]
@@ -56,14 +56,8 @@ pub enum Error {
         /// The server's text.
         message: Redactable,
     },
-    /// This peer has no password that it is allowed to send to this database. Another peer may have such a password.
-    #[error("no {} at `{address}`: {reason}", reason.purpose(user))]
-    Secret {
-        /// `host:port`.
-        address: String,
-        user: String,
-        reason: Box<SecretError>,
-    },
+    #[error(transparent)]
+    Secret(#[from] UnusableSecret),
     #[error("cannot establish a TLS connection to `{address}` as configured: {reason}")]
     Tls {
         /// `host:port`.
@@ -485,7 +479,7 @@ impl Error {
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Unreachable { .. } | Self::Failover { .. } => Disposition::Unavailable,
-            Self::Secret { .. } => Disposition::Replace,
+            Self::Secret(_) => Disposition::Replace,
             Self::Lost { .. }
             | Self::TimedOut { .. }
             | Self::WrongPredecessor { .. }
@@ -582,7 +576,7 @@ impl Error {
                 _ => ErrorCode::StatementRefused,
             },
             Self::InTransaction { error, .. } => error.code(),
-            Self::Secret { reason, .. } => reason.code(),
+            Self::Secret(error) => error.reason.code(),
             Self::Tls { .. } | Self::TlsNotOffered { .. } => ErrorCode::DatabaseTlsFailed,
             Self::UnprovenServer { .. } | Self::PinMismatch { .. } => ErrorCode::UnprovenServer,
             Self::TlsWithdrawn { .. } => ErrorCode::TlsWithdrawn,
@@ -608,12 +602,12 @@ impl Error {
     pub fn fault(&self) -> Fault {
         let object = match self {
             Self::Refused(fault) => return Fault::clone(fault),
+            Self::Secret(error) => return error.fault(),
             Self::Server { table: Some(table), .. } => format!("table {table}"),
             Self::Unreachable { address, .. }
             | Self::Lost { address, .. }
             | Self::TimedOut { address, .. }
             | Self::Server { address, .. }
-            | Self::Secret { address, .. }
             | Self::Tls { address, .. }
             | Self::TlsNotOffered { address }
             | Self::TlsWithdrawn { address }

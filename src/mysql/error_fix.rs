@@ -6,7 +6,7 @@
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
 use crate::core::job::remedy::Remedy;
-use crate::core::ownership::fence::LostFence;
+use crate::core::ownership::fence::{FenceRow, LostFence};
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::fan_in::ORIGIN_FIX;
 use crate::core::sql::name::TableName;
@@ -80,7 +80,7 @@ impl Error {
                 suggestion => suggestion,
             }),
             Self::Refused(fault) => fault.fix.clone(),
-            Self::Secret { reason, .. } => reason.fix().into(),
+            Self::Secret(error) => error.reason.fix().into(),
             Self::Tls { .. } | Self::TlsNotOffered { .. } => {
                 "check the server's certificate and its `tls_version`. To get the line that pins a certificate, run `peer check` \
                  with tls = \"required\". TLS 1.2 is required, which MySQL Community Server supports as of 5.7.28. If the server \
@@ -164,11 +164,7 @@ impl Error {
                  damaged."
                     .into()
             }
-            Self::ForeignProgress { .. } => {
-                "to leave the target to the other job, run `peer purge JOB`, which does not touch that progress. To take over \
-                 from the other job, run `peer submit FILE --adopt`"
-                    .into()
-            }
+            Self::ForeignProgress { .. } => FenceRow::FOREIGN_PROGRESS_FIX.into(),
         }
     }
 }

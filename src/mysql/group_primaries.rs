@@ -9,7 +9,6 @@ use std::sync::LazyLock;
 use tokio::sync::watch;
 
 use crate::core::job::database::DatabaseSpec;
-use crate::core::job::database_group::DatabaseGroup;
 use crate::core::job::spec::JobSpec;
 use crate::mysql::error::Error;
 
@@ -19,10 +18,7 @@ type Primaries = BTreeMap<String, (String, u16)>;
 static PRIMARIES: LazyLock<watch::Sender<Primaries>> = LazyLock::new(watch::Sender::default);
 
 /// Replaces all groups of this process.
-pub(crate) fn publish(groups: impl Iterator<Item = DatabaseGroup>) {
-    let new: Primaries = groups
-        .filter_map(|group| Some((group.name.clone(), group.primary_address()?.clone())))
-        .collect();
+pub(crate) fn publish(new: Primaries) {
     PRIMARIES.send_if_modified(|known| std::mem::replace(known, new) != *known);
 }
 

@@ -20,8 +20,8 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
 use crate::core::stable_hash::hex256;
+use crate::flow::credentials::{Credentials, UnusableSecret};
 use crate::mysql::authentication::{Authentication, Identity};
-use crate::mysql::credentials::{Credentials, secret_error};
 use crate::mysql::error::Error;
 use crate::mysql::packet_socket::PacketSocket;
 use crate::mysql::{tls, unix_socket};
@@ -182,7 +182,7 @@ fn identify(
 }
 
 fn require_issuer(spec: &DatabaseSpec, ca: &TrustedCa, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
-    let roots = read_ca(&ca.file).map_err(|error| secret_error(spec, error))?;
+    let roots = read_ca(&ca.file).map_err(|error| UnusableSecret::new(spec, error))?;
     let name = ca.server_name.as_ref().unwrap_or(&spec.host);
     tls::verify_issuer(chain, roots, name).map_err(|reason| {
         Error::refused(Fault::new(

@@ -54,7 +54,7 @@ pub(crate) fn rename_to_backup(table: &TableName) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     #[test]

@@ -37,11 +37,6 @@ pub(super) fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> R
     }
 }
 
-/// Whether the job's TLS settings verify the server's identity.
-pub(super) fn verifies_identity(spec: &DatabaseSpec) -> bool {
-    spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
-}
-
 /// Checks that one of `roots` has issued the first certificate of `chain` for `name`, and that the certificate is valid now.
 /// The error is the reason why not.
 pub(super) fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &str) -> Result<(), String> {

@@ -352,7 +352,7 @@ impl RunningNode {
             cluster_id,
             endpoint,
             spill,
-            relays: RelayFolder::open(&config.data_dir, &store).map_err(|error| refuse(error.fault()))?,
+            relays: RelayFolder::new(&config.data_dir, &store.relay_key().map_err(|error| refuse(error.fault()))?),
         };
         let me = PeerContext::new(config, args);
         let parts = Self::start_actors(me, ports.clone(), Arc::new(store), incoming, certificate).await?;

@@ -11,7 +11,8 @@ use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUES
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::ids::NodeId;
-use crate::store::{Store, StoreError};
+use crate::store::Store;
+use crate::store::error::StoreError;
 
 /// Maps a peer's list and an entry number to the audit entry, as JSON.
 const AUDIT: TableDefinition<'static, (&str, u64), &[u8]> = TableDefinition::new("audit");

@@ -6,7 +6,7 @@
 //! rolls back after a crash, and worse damage is left to the caller.
 
 use std::any::Any;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
 use crate::store::error::StoreError;
+use crate::store::files::{create_dir, failed, sync_folder};
 use crate::store::identity::{self, NUMBERS, TEXTS};
 
 pub const FILE_NAME: &str = "peer.redb";
@@ -169,6 +170,17 @@ impl Store {
             error => corrupt(&self.path, error),
         })
     }
+
+    /// Returns the key that encrypts this peer's relay logs, which is generated on first use.
+    pub fn relay_key(&self) -> Result<[u8; 32], StoreError> {
+        const DOCUMENT: &str = "relay_key";
+        if let Some(key) = self.document(DOCUMENT)? {
+            return Ok(key);
+        }
+        let key = rand::random();
+        self.set_document(DOCUMENT, &key)?;
+        Ok(key)
+    }
 }
 
 fn write<T>(
@@ -189,12 +201,6 @@ fn write<T>(
     })
 }
 
-pub(super) fn create_dir(dir: &Path) -> Result<(), StoreError> {
-    // Job records contain passwords, so a new directory is accessible only to its owner. An existing directory keeps its mode.
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| failed("make", dir, &error))
-}
-
 /// Creates the empty file with mode 0600 before the database writes to it, and syncs its directory entry.
 fn create_private_file(path: &Path) -> Result<(), StoreError> {
     let made = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
@@ -205,21 +211,6 @@ fn create_private_file(path: &Path) -> Result<(), StoreError> {
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(failed("make", path, &error)),
-    }
-}
-
-/// Syncs the directory that contains `path`, so that newly created or renamed files survive a crash.
-pub(super) fn sync_folder(path: &Path) -> Result<(), StoreError> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let synced = fs::File::open(folder).and_then(|folder| folder.sync_all());
-    synced.map_err(|error| failed("write", folder, &error))
-}
-
-pub(super) fn failed(operation: &'static str, path: &Path, error: &io::Error) -> StoreError {
-    StoreError::Io {
-        operation,
-        path: path.to_owned(),
-        reason: error.to_string(),
     }
 }
 

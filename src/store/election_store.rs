@@ -4,7 +4,8 @@
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition};
 
 use crate::core::election::paxos::{PaxosAcceptor, Proposal};
-use crate::store::{Store, StoreError};
+use crate::store::Store;
+use crate::store::error::StoreError;
 
 /// Maps an election's name to this peer's voting state, as JSON.
 const ELECTIONS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("elections");

@@ -9,7 +9,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::core::ids::JobName;
-use crate::store::{Store, StoreError};
+use crate::store::Store;
+use crate::store::error::StoreError;
 
 /// Maps a job's name to its record, as JSON.
 const JOBS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("jobs");

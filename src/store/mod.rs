@@ -4,6 +4,7 @@ pub(crate) mod access_store;
 pub mod database;
 pub(crate) mod election_store;
 pub(crate) mod error;
+pub mod files;
 #[cfg(test)]
 mod golden_tests;
 pub(crate) mod identity;
@@ -14,6 +15,5 @@ pub mod spill;
 pub(crate) mod spill_map;
 
 pub use database::Store;
-pub use error::StoreError;
 pub use job_store::{LoadedJobs, Quarantined};
 pub use run_file::RunFile;

@@ -16,13 +16,11 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::transaction_set::TransactionSet;
-use crate::store::database::{create_dir, failed, sync_folder};
-use crate::store::{Store, StoreError};
+use crate::store::error::StoreError;
+use crate::store::files::{create_dir, failed, sync_folder};
 
 /// Maximum bytes of binlog in one frame.
 pub const FRAME_BYTES: usize = 256 << 10;
-/// The name under which the encryption key is saved in the store's `TEXTS` table.
-const KEY: &str = "relay_key";
 
 #[derive(Clone, Debug)]
 pub struct RelayFolder {
@@ -31,18 +29,13 @@ pub struct RelayFolder {
 }
 
 impl RelayFolder {
-    /// Loads the encryption key, or generates one. The relay directory is created only when a job needs it.
-    pub fn open(data_dir: &Path, store: &Store) -> Result<Self, StoreError> {
-        let known: Option<[u8; 32]> = store.document(KEY)?;
-        let bytes = known.unwrap_or_else(rand::random);
-        if known.is_none() {
-            store.set_document(KEY, &bytes)?;
-        }
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).expect("the key has 32 bytes");
-        Ok(Self {
+    /// `key` encrypts the logs. The relay directory is created only when a job needs it.
+    pub fn new(data_dir: &Path, key: &[u8; 32]) -> Self {
+        let key = UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has 32 bytes");
+        Self {
             path: data_dir.join("relay"),
             key: Arc::new(LessSafeKey::new(key)),
-        })
+        }
     }
 
     /// Returns the log of a job, which may be empty.

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::StoreError;
-use crate::store::database::{failed, sync_folder};
+use crate::store::error::StoreError;
+use crate::store::files::{failed, sync_folder};
 
 pub(crate) const RUN_FILE_NAME: &str = "run.json";
 

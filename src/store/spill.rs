@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::store::StoreError;
-use crate::store::database::{create_dir, failed};
+use crate::store::error::StoreError;
+use crate::store::files::{create_dir, failed};
 
 pub const SPILL_FOLDER_NAME: &str = "spill";
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use redb::backends::FileBackend;
 use redb::{Builder, Database, ReadableDatabase, TableDefinition};
 
-use crate::store::StoreError;
+use crate::store::error::StoreError;
 use crate::store::spill::SpillFolder;
 
 /// Memory limit for entries. The spill file's page cache may use the same amount on top of this. Estimated to hold one second of

@@ -11,6 +11,7 @@ use thiserror::Error;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::flow::error::FlowError;
 use crate::transport::key::KeyError;
 use crate::wire::error::WireError;
 
@@ -228,6 +229,16 @@ fn refusal(object: String, code: ErrorCode, text: &str) -> Fault {
         }
     };
     Fault::new(code, object, text, expected, fix)
+}
+
+impl From<TransportError> for FlowError {
+    fn from(error: TransportError) -> Self {
+        Self::Link {
+            message: error.to_string(),
+            fault: Box::new(error.fault()),
+            disposition: error.disposition(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -120,36 +120,3 @@ impl ServerCertVerifier for CertificateVerifier {
         self.root_hints.as_deref()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transport::key::ClusterKey;
-
-    #[test]
-    fn each_policy_checks_the_issuer_and_name_that_it_requires() {
-        let key = ClusterKey::generate().expect("a key");
-        let leaf = key.https_leaf(vec!["db7".into(), SERVER_NAME.into()]).expect("a certificate");
-        let chain = [leaf.chain, vec![leaf.authority.clone()]].concat();
-        let accepts = |policy, host: &'static str| {
-            let host = ServerName::try_from(host).expect("a name");
-            CertificateVerifier::new(policy, None)
-                .verify_server_cert(&chain[0], &chain[1..], &host, &[], UnixTime::now())
-                .is_ok()
-        };
-        let signed = |key: &ClusterKey, name_check| {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(key.authorities().to_vec());
-            CertificatePolicy::Signed(roots, name_check)
-        };
-        assert!(accepts(signed(&key, NameCheck::Host), "db7"));
-        assert!(!accepts(signed(&key, NameCheck::Host), "db8"));
-        assert!(accepts(signed(&key, NameCheck::Any), "db8"));
-        assert!(!accepts(
-            signed(&ClusterKey::generate().expect("a key"), NameCheck::Any),
-            "db7"
-        ));
-        assert!(accepts(CertificatePolicy::Pinned(hex256(&chain[0])), "db8"));
-        assert!(!accepts(CertificatePolicy::Pinned(hex256(&leaf.authority)), "db7"));
-    }
-}

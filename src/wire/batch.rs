@@ -549,7 +549,7 @@ mod tests {
         let kind = ColumnKind::BIGINT_UNSIGNED;
         TableSchema {
             has_secondary_unique: true,
-            definition: crate::core::table::schema::parsed("CREATE TABLE `t` (`é` int)"),
+            definition: crate::core::row::fixtures::parsed("CREATE TABLE `t` (`é` int)"),
             ..TableSchema::new(TableName::new("shop", "o`\"rders"), vec![Column::new("id", kind)], 1)
         }
     }

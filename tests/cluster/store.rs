@@ -5,7 +5,8 @@ use std::path::Path;
 
 use peer::core::ids::{Generation, JobName, NodeId};
 use peer::store::database::FILE_NAME;
-use peer::store::{RunFile, Store, StoreError};
+use peer::store::error::StoreError;
+use peer::store::{RunFile, Store};
 use serde_json::{Value, json};
 
 fn node() -> NodeId {

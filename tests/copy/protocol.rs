@@ -7,8 +7,7 @@ use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
 use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
 use peer::flow::byte_channel::channel;
-use peer::flow::source::channels::{MinimalTables, Outgoing};
-use peer::flow::source::heartbeat::SourceHeartbeat;
+use peer::flow::source::channels::{InterleaveView, MinimalTables, Outgoing, SourceHeartbeat};
 use peer::flow::source::series::CopySeries;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
@@ -16,7 +15,7 @@ use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutco
 use peer::mysql::source::session::check_server;
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
 use peer::mysql::stages::image_minimizer::ImageMinimizer;
-use peer::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveView};
+use peer::mysql::stages::interleave_stage::{self, InterleaveArgs};
 use peer::mysql::stages::projector::Projector;
 use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;

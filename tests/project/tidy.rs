@@ -15,7 +15,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("telemetry", "core telemetry"),
     ("mysql", "core config telemetry timer wire transport store flow mysql"),
     ("kafka", "core timer mysql flow kafka"),
-    ("transport", "core wire config telemetry transport"),
+    ("transport", "core wire config telemetry flow transport"),
     ("store", "core wire config telemetry store"),
     ("gossip", "core wire config telemetry timer transport gossip"),
     ("flow", "core wire config telemetry timer transport store gossip flow"),

@@ -14,12 +14,13 @@ use peer::core::stream::item::{Chunk, Item};
 use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
 use peer::flow::error::FlowError;
+use peer::flow::source::task::{self, SourceArgs};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::stages::scope_lookup::ScopeLookup;
 use peer::mysql::stages::shared_source::SharedSources;
-use peer::mysql::stages::source_flow::{self, SourceArgs};
+use peer::mysql::stages::source_flow::MysqlSource;
 use peer::store::spill::SpillFolder;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
@@ -61,10 +62,15 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let (acks, frames) = wire.sink.split();
     // Replica IDs are derived from it, and a server disconnects the older of two replicas with one ID.
     let cluster_id = ClusterId(format!("{:064}", std::process::id()));
-    let args = SourceArgs {
+    let source = MysqlSource {
         relay: None,
         sources: SharedSources::new(&cluster_id),
         guard: Arc::new(Default::default),
+        cluster_id,
+        spill: SpillFolder::open(support::guard::folder()).expect("a folder"),
+    };
+    let args = SourceArgs {
+        source: Box::new(source),
         job: JobId {
             name: spec.name.clone(),
             incarnation: Incarnation(1),
@@ -72,16 +78,14 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
         spec,
         progress,
         window_bytes: 1 << 30,
-        cluster_id,
         stream: wire.source,
         rates: vec![RateLimit::new(0)],
         budget_bytes: 32 << 20,
-        spill: SpillFolder::open(support::guard::folder()).expect("a folder"),
         wall: Arc::new(|| "2026-01-01T00:00:00Z".into()),
         status: watch::Sender::default(),
     };
     let (stop, mut flow) = (CancellationToken::new(), JoinSet::new());
-    flow.spawn(source_flow::run(args, stop.clone()));
+    flow.spawn(task::run(args, stop.clone()));
     Subscription {
         frames,
         acks,

@@ -18,12 +18,12 @@ use peer::core::stream::transaction_set::{SourceId, TransactionId, TransactionSe
 use peer::core::table::schema::SchemaId;
 use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer::flow::error::FlowError;
-use peer::flow::sink::SinkFeedback;
 use peer::flow::sink::meter::SinkMeter;
-use peer::flow::sink::receiver::{self, ReceivedItem, ReceiverArgs};
+use peer::flow::sink::receiver::{self, ReceiverArgs};
 use peer::flow::sink::window_budget::WindowBudget;
-use peer::flow::source::channels::{Outgoing, SinkRequests};
-use peer::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
+use peer::flow::sink::{ReceivedItem, SinkFeedback};
+use peer::flow::source::channels::{Outgoing, SinkRequests, SourceHeartbeat};
+use peer::flow::source::heartbeat::LatestHeartbeat;
 use peer::flow::source::sender::{self, SenderArgs};
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;

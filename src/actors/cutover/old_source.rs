@@ -10,7 +10,8 @@ use tracing::{debug, error};
 use crate::actors::binlog_watch::source_peer;
 use crate::actors::handle::PeerHandle;
 use crate::core::cutover::failback::failback_name;
-use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
+use crate::core::cutover::server_command::SourceViolation;
+use crate::core::cutover::state::{Cutover, CutoverPhase};
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::mysql::cutover::closed_source;
@@ -56,7 +57,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
     };
     let reopening = async {
         if !cutover.options.wait_for_quiet {
-            publish(closed_source::reopened(&spec, &cutover).await).await;
+            publish(closed_source::reopened(&spec, cutover.uses_offline_mode).await).await;
         }
     };
     let writing = async {
@@ -68,7 +69,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
             HEARTBEAT,
         );
         loop {
-            match closed_source::foreign_write(&spec, &cutover, &mut reader).await {
+            match closed_source::foreign_write(&spec, &cutover.source, &mut reader).await {
                 Ok(breach) => return publish(breach).await,
                 Err(error) => debug!(job = %record.name, %error, "cannot monitor the old source"),
             }

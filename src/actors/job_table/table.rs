@@ -75,7 +75,7 @@ impl JobTable {
     /// The writer thread could not be spawned.
     pub fn start(args: JobTableArgs) -> io::Result<(Self, mpsc::Receiver<ChangedJob>)> {
         let (view, seen) = watch::channel(Arc::new(TableView::new(args.records)));
-        group_primaries::publish(seen.borrow().groups());
+        group_primaries::publish(seen.borrow().primaries());
         let (requests, queue) = sync_channel(QUEUED_REQUESTS_MAX);
         let (changed, to_push) = mpsc::channel(CHANGED_MAX);
         let table = Self {

@@ -121,6 +121,13 @@ impl TableView {
             (!is_same).then_some(&entry.record)
         })
     }
+
+    /// Returns the host and port of each database group's primary, by group name.
+    pub fn primaries(&self) -> BTreeMap<String, (String, u16)> {
+        self.groups()
+            .filter_map(|group| Some((group.name.clone(), group.primary_address()?.clone())))
+            .collect()
+    }
 }
 
 #[cfg(test)]

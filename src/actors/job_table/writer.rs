@@ -198,7 +198,7 @@ impl JobTableWriter {
             Ok(()) if !batch.changed.is_empty() => {
                 // Publish the primaries of the database groups before the snapshot, so that a task started by this change
                 // connects to the new primary.
-                group_primaries::publish(batch.view.groups());
+                group_primaries::publish(batch.view.primaries());
                 Arc::make_mut(&mut batch.view).set_stale(false);
                 self.view.send_replace(batch.view);
             }

@@ -10,7 +10,7 @@ use crate::actors::cluster_view::ClusterView;
 use crate::actors::job_table::view::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
-use crate::core::check::circular::PrecedingJobs;
+use crate::core::check::other_jobs::PrecedingJobs;
 use crate::core::ids::{Epoch, JobId, JobInstanceId, NodeId};
 use crate::core::job::failure::{Cause, Move, RunId};
 use crate::core::job::merge::{EffectiveState, RunSpec, current_run, effective, moves_of};
@@ -396,8 +396,7 @@ mod tests {
     use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::JobName;
-    use crate::core::job::operations;
-    use crate::core::job::operations::{Actor, WriteResult};
+    use crate::core::job::operations::{self, Actor, WriteResult};
     use crate::core::member::Member;
 
     fn node(name: &str) -> NodeId {

@@ -21,9 +21,9 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::{EffectiveState, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
+use crate::flow::credentials;
 use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
-use crate::mysql::credentials;
 use crate::timer::ticker;
 
 /// Interval at which the job table is checked and due probes are started. A job with a reach constraint cannot start until its

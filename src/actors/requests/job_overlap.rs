@@ -14,7 +14,7 @@ use crate::actors::request_work;
 use crate::actors::requests::check_request::{self, require_connected};
 use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::guard_context::GuardContext;
+use crate::core::check::other_jobs::{guard_context, other_job};
 use crate::core::check::overlap::{self, JobTableInfo, OverlappingTable};
 use crate::core::check::report::{CheckPart, CheckRequest};
 use crate::core::fault::Fault;
@@ -94,7 +94,7 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
     let own = own.to_vec();
     let found = request_work::run(move |cancel| {
         let records = table.records().take_while(|_| !cancel.is_cancelled());
-        let others = records.filter_map(|record| OtherJob::new(record));
+        let others = records.filter_map(|record| other_job(record));
         let others: Vec<_> = others
             .map(|other| OtherJob {
                 spec: with_primaries(other.spec),
@@ -103,7 +103,7 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInf
             .collect();
         Topology {
             rings: circular::rings(&spec, &own, &others),
-            guarded: GuardContext::new(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
+            guarded: guard_context(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
             duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
-use crate::core::check::circular::PrecedingJobs;
+use crate::core::check::other_jobs::PrecedingJobs;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
 use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
 use crate::core::job::resolve_request::ResolveRequest;
@@ -17,8 +17,8 @@ use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::flow::error::FlowError;
 use crate::flow::sink::args::SinkEvent;
+use crate::flow::source::task::SourceArgs;
 use crate::gossip::Departure;
-use crate::mysql::stages::source_flow::SourceArgs;
 
 /// Identifies the subscription that a source task serves. A subscription with a greater id for the same job replaces the task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -108,9 +108,10 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::core::health::fixtures::member;
     use crate::core::ids::Generation;
+    use crate::core::job::fixtures::spec;
     use crate::core::member::Member;
-    use crate::core::placement::ranking::tests::{member, spec};
 
     fn text(datacenters: &[&str]) -> Arc<JobSpec> {
         let datacenters = datacenters.iter().map(|name| (*name).to_owned()).collect();

@@ -32,8 +32,8 @@ use crate::core::member::TaskCounts;
 use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 use crate::flow::sink::args::SinkEvent;
+use crate::flow::source::task::{self, SourceArgs};
 use crate::gossip::keys::{Departure, Fact};
-use crate::mysql::stages::source_flow::{self, SourceArgs};
 
 /// Interval at which task status changes are published by gossip. A shorter interval keeps `peer jobs` on other peers more
 /// current, but increases gossip traffic.
@@ -118,7 +118,7 @@ impl TasksState {
             tasks: myself.clone(),
         };
         let stop = CancellationToken::new();
-        let flow = Box::pin(source_flow::run(flow, stop.clone()));
+        let flow = Box::pin(task::run(flow, stop.clone()));
         let (actor, _) = TaskActor::spawn_linked(None, task, (flow, stop), myself.get_cell()).await?;
         self.sources.insert(
             subscription.job.clone(),

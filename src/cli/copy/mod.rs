@@ -31,7 +31,7 @@ use crate::core::job::database::DatabaseSpec;
 use crate::core::job::spec::StartPoint;
 use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stable_hash::hash64;
-use crate::mysql::credentials::credentials_of;
+use crate::flow::credentials::credentials_of;
 use crate::mysql::session::Session;
 use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
@@ -304,7 +304,7 @@ async fn connect_url(
         return Ok((password, None));
     }
     let (database, session) = login::log_in(url, side).await?;
-    let credentials = credentials_of(&database).map_err(failed)?;
+    let credentials = credentials_of(&database).map_err(|error| failed(error.into()))?;
     password.text = credentials.password;
     password.trust = credentials.trust;
     password.trust.certificates.extend(database.tls_certificate.clone());

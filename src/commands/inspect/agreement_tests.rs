@@ -8,7 +8,7 @@ use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::status::StatusView;
 use crate::core::alert::evaluator::AlertReading;
 use crate::core::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
-use crate::core::health::evaluation_tests::{Fixture, NOW_MS};
+use crate::core::health::fixtures::{Fixture, NOW_MS};
 
 #[test]
 fn status_jobs_and_alerts_agree() {

@@ -216,7 +216,7 @@ fn write_statements(text: &mut String, account: &AccountGrants, need: GrantRequi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
 
     #[test]
     fn optional_grants_are_commented_out() {

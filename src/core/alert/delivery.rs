@@ -122,7 +122,7 @@ mod tests {
     use super::AlertEvent::{Firing, Reminder, Resolved};
     use super::*;
     use crate::core::alert::settings::AlertSettingChange::Mute;
-    use crate::core::alert::settings::tests::{orders, policy};
+    use crate::core::health::fixtures::{orders, policy};
 
     fn lag(opened_ms: u64) -> Incident {
         Incident::open(orders(), AlertRule::Lag, String::new(), None, opened_ms)

@@ -124,7 +124,7 @@ mod tests {
     use super::AlertReading::{Level, Present, TimeLeft, Unknown};
     use super::*;
     use crate::core::alert::settings::AlertSettingChange::Threshold;
-    use crate::core::alert::settings::tests::{orders, policy};
+    use crate::core::health::fixtures::{orders, policy};
     use crate::core::job::register::Register;
 
     const ON: Option<AlertReading> = Some(Present(None));

@@ -77,7 +77,7 @@ pub(crate) fn fill_template(template: &str, value_of: impl Fn(&str) -> Option<St
 mod tests {
     use super::*;
     use crate::core::alert::rule::AlertRule;
-    use crate::core::alert::settings::tests::orders;
+    use crate::core::health::fixtures::orders;
 
     #[test]
     fn template_values_cannot_inject_or_leak_secret() {

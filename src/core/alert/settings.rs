@@ -91,7 +91,7 @@ impl Register for AlertSettings {
 }
 
 #[derive(Debug, Default)]
-pub struct AlertPolicy(BTreeMap<AlertSubject, AlertSettings>);
+pub struct AlertPolicy(pub(crate) BTreeMap<AlertSubject, AlertSettings>);
 
 impl AlertPolicy {
     pub fn new<'a>(records: impl Iterator<Item = &'a JobRecord>) -> Self {
@@ -143,27 +143,10 @@ impl AlertPolicy {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::AlertRule::{Failed, Lag};
     use super::AlertSettingChange::{Inherit, Mute, Profile, Threshold};
-    use super::*;
-
-    pub(crate) fn orders() -> AlertSubject {
-        "orders".to_owned().into()
-    }
-
-    /// Returns the policy after these changes, all made at time 0.
-    pub(crate) fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
-        let mut policy = AlertPolicy::default();
-        for (subject, change) in changes {
-            policy
-                .0
-                .entry((*subject).to_owned().into())
-                .or_default()
-                .change(change.clone(), 0);
-        }
-        policy
-    }
+    use crate::core::health::fixtures::{orders, policy};
 
     #[test]
     fn most_specific_threshold_wins() {

@@ -140,7 +140,7 @@ fn split<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     fn effect(deletes: &[i32], updates: &[i32], inserts: &[i32]) -> TableEffect {

@@ -266,7 +266,8 @@ fn change_bytes(change: &Change) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{insert, table_with_key};
+    use crate::core::apply::net_effect::tests::insert;
+    use crate::core::row::fixtures::table_with_key;
     use crate::core::stream::transaction_set::TransactionId;
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {

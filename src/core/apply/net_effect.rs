@@ -401,23 +401,8 @@ pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::table::schema::{Column, ColumnKind, TableSchema};
-
-    /// `t(id INT, v INT)` with key `id`.
-    pub(crate) fn table_with_key() -> TableSchema {
-        let column = |name| Column {
-            is_nullable: false,
-            ..Column::new(name, ColumnKind::INT)
-        };
-        TableSchema::new(TableName::new("s", "t"), vec![column("id"), column("v")], 1)
-    }
-
-    pub(crate) fn row(id: i32, value: i32) -> Row {
-        let mut bytes = vec![0];
-        bytes.extend(id.to_le_bytes());
-        bytes.extend(value.to_le_bytes());
-        Row(bytes.into())
-    }
+    use crate::core::row::fixtures::{row, table_with_key};
+    use crate::core::table::schema::TableSchema;
 
     fn fold(changes: &[Change]) -> TableEffect {
         fold_of(&tables_of(table_with_key()), changes)
@@ -469,7 +454,7 @@ pub(crate) mod tests {
     fn transient_row_still_advances_auto_increment() {
         let passing = |changes: &[Change]| {
             let table = TableSchema {
-                definition: crate::core::table::schema::parsed(
+                definition: crate::core::row::fixtures::parsed(
                     "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB",
                 ),
                 ..table_with_key()

@@ -123,7 +123,7 @@ fn reason_of(change: &Change, first: &Change, table: &GroupTable) -> Option<Reas
 mod tests {
     use super::*;
     use crate::core::apply::group::{GroupLimits, Grouper};
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
     use crate::core::row::image::PartialRow;
     use crate::core::stream::item::TxnPart;
     use crate::core::stream::transaction_set::TransactionId;

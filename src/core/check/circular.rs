@@ -9,15 +9,12 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::database::DatabaseSpec;
-use crate::core::job::merge::{EffectiveState, effective};
-use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::job_pattern::JobPattern;
 use crate::core::scope::fan_in::{Overlap, RowSubset};
@@ -91,19 +88,6 @@ impl Ring {
     }
 }
 
-impl OtherJob {
-    /// Returns the job that a record describes; `None` if it is purged, or this version cannot read its spec.
-    pub(crate) fn new(record: &JobRecord) -> Option<Self> {
-        let (_, entry) = record.newest_spec().filter(|_| record.is_alive())?;
-        let spec = JobSpec::deserialize(&entry.spec).ok();
-        Some(Self {
-            // Ignore a job whose patterns are too large to compile, because no peer can run it.
-            spec: spec.filter(|spec| spec.selection.compile().is_ok())?,
-            is_wanted: matches!(effective(record), EffectiveState::Run(_)),
-        })
-    }
-}
-
 /// Returns the rings that a job would form with other jobs in the job table, at most one for each table in `own`. Compiles the
 /// other jobs' patterns, which may take seconds.
 pub(crate) fn rings(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Vec<Ring> {
@@ -153,7 +137,7 @@ fn address(endpoint: &DatabaseSpec) -> Address {
     (endpoint.host.to_lowercase(), endpoint.port)
 }
 
-fn sources(spec: &JobSpec) -> Vec<Address> {
+pub(super) fn sources(spec: &JobSpec) -> Vec<Address> {
     spec.source.servers().iter().map(address).collect()
 }
 
@@ -446,64 +430,9 @@ fn fold_case(name: &TableName) -> String {
     name.to_string().to_lowercase()
 }
 
-/// The jobs that might form a ring with a job that is about to start. Collecting them from the job table is cheap. It is a
-/// separate step so that the slow check (`refusal`) can run elsewhere, without the job table.
-#[derive(Clone, Debug, Default)]
-pub struct PrecedingJobs {
-    /// The stored specs of the jobs that take precedence; empty if none of them writes to this job's source, which rules out a
-    /// ring.
-    specs: Vec<Value>,
-}
-
-impl PrecedingJobs {
-    /// Collects the jobs that take precedence over this one. If two jobs form a ring, the one that is already running wins. If
-    /// both or neither are running, the first by name wins.
-    pub fn new<'a>(record: &JobRecord, spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>) -> Self {
-        let is_running = |record: &JobRecord| record.claim.as_ref().is_some_and(|claim| !claim.is_released);
-        let goes_first = |other: &&JobRecord| match (is_running(other), is_running(record)) {
-            (true, false) => true,
-            (false, true) => false,
-            _ => other.name < record.name,
-        };
-        let others = table
-            .filter(|other| other.name != record.name && other.is_alive() && matches!(effective(other), EffectiveState::Run(_)));
-        let specs: Vec<&Value> = others
-            .filter(goes_first)
-            .filter_map(|other| Some(&other.newest_spec()?.1.spec))
-            .collect();
-        let home = sources(spec);
-        let writes_home = |spec: &&Value| {
-            let sink = &spec["sink"]["endpoint"];
-            home.iter().any(|(host, port)| {
-                sink["port"] == *port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == *host)
-            })
-        };
-        let is_alone = !specs.iter().any(writes_home);
-        Self {
-            specs: if is_alone {
-                Vec::new()
-            } else {
-                specs.into_iter().cloned().collect()
-            },
-        }
-    }
-
-    /// Returns why the job must not start; `None` if it may. Compiles the patterns of all rivals, which may take seconds.
-    pub fn refusal(&self, spec: &JobSpec) -> Option<Finding> {
-        let specs = self.specs.iter().filter_map(|text| JobSpec::deserialize(text).ok());
-        let others: Vec<OtherJob> = specs
-            .filter(|spec| spec.selection.compile().is_ok())
-            .map(|spec| OtherJob { spec, is_wanted: true })
-            .collect();
-        let own = likely_tables(spec, &others);
-        let finding = finding(spec, &rings(spec, &own, &others));
-        (finding.severity == Severity::Fail).then_some(finding)
-    }
-}
-
 /// Guesses a job's tables without querying the source. The result has the tables named in the job's spec, the tables on its
 /// source that other jobs name as their targets, and one placeholder table per schema.
-fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<JobTableInfo> {
+pub(super) fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<JobTableInfo> {
     let any = |schema: &str, table: &str| TableName::new(schema, table);
     let name = |pattern: Option<&NamePattern>, otherwise: &str| match pattern {
         Some(NamePattern::Exact(name)) => name.clone(),
@@ -536,7 +465,7 @@ fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<JobTableInfo> {
 mod tests {
     use super::*;
     use crate::core::check::overlap;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
     use crate::core::scope::rule::TableRule;
 
     #[test]

@@ -183,8 +183,9 @@ pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
 mod tests {
     use super::*;
     use crate::core::check::finding::Severity;
+    use crate::core::health::fixtures::member;
+    use crate::core::job::fixtures::spec;
     use crate::core::placement::ranking::rank;
-    use crate::core::placement::ranking::tests::{member, spec};
 
     fn answers(names: &[(&str, bool)]) -> Vec<ProbeResult> {
         let one = |(name, is_open): &(&str, bool)| ProbeResult {

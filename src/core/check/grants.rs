@@ -436,7 +436,7 @@ pub(crate) fn literal_prefix(expression: &str) -> &str {
 mod tests {
     use super::*;
     use crate::core::job::database::Secret;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
     use crate::core::scope::pattern::{Renaming, TablePattern};
     use crate::core::sql::name::TableName;
 

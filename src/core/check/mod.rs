@@ -7,6 +7,7 @@ pub mod finding;
 pub mod grants;
 pub mod guard_context;
 pub(crate) mod log_coverage;
+pub mod other_jobs;
 pub(crate) mod overlap;
 pub mod report;
 pub(crate) mod table_plan;

@@ -279,7 +279,7 @@ fn describe_writer(writer: &OverlappingTable, visible: &JobPattern) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
     use crate::core::scope::pattern::{NamePattern, Renaming};
     use crate::core::scope::rule::TableRule;
 

@@ -2,8 +2,8 @@
 //! `copy_state_property_tests`.
 
 use super::*;
-use crate::core::apply::net_effect::tests::table_with_key;
 use crate::core::copy::table_copy::{KeyState, ScanPiece, ScanView};
+use crate::core::row::fixtures::table_with_key;
 use crate::core::row::key::compare;
 use crate::core::row::layout::{Row, RowLayout};
 use crate::core::stream::binlog_position::is_at_or_after;

@@ -42,7 +42,7 @@ pub(crate) fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     const MANY: Option<u64> = Some(ROWS_MIN);
@@ -54,7 +54,7 @@ mod tests {
             unsigned: false,
         };
         TableSchema {
-            definition: crate::core::table::schema::parsed(&format!(
+            definition: crate::core::row::fixtures::parsed(&format!(
                 "CREATE TABLE `t` (\n  `id` int NOT NULL{}\n) ENGINE=InnoDB",
                 lines.concat()
             )),

@@ -386,6 +386,14 @@ fn describe_grants<'a>(grants: impl IntoIterator<Item = &'a SchemaGrant>) -> Opt
     Some(rights.join("; ")).filter(|rights| !rights.is_empty())
 }
 
+/// Evidence that the old source of a switched job still accepts writes, although the cut-over closed it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SourceViolation {
+    /// True if a write was detected; false if the server was only found to be writable.
+    pub is_write: bool,
+    pub text: String,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::cutover::server_command::{CutoverParams, ServerCommand, ServerObject};
+use crate::core::cutover::server_command::{CutoverParams, ServerCommand, ServerObject, SourceViolation};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName, NodeId};
@@ -252,14 +252,6 @@ impl Register for CutoverApproval {
     fn version(&self) -> u64 {
         self.0.into()
     }
-}
-
-/// Evidence that the old source of a switched job still accepts writes, although the cut-over closed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SourceViolation {
-    /// True if a write was detected; false if the server was only found to be writable.
-    pub is_write: bool,
-    pub text: String,
 }
 
 impl Register for SourceViolation {

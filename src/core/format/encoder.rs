@@ -12,7 +12,7 @@ use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordSo
 use crate::core::format::row_writer::RowRecordWriter;
 use crate::core::format::spec::{RecordFormat, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
-use crate::core::format::topic::TopicList;
+use crate::core::format::topic_list::TopicList;
 use crate::core::format::transaction::TransactionEvents;
 use crate::core::row::change::Change;
 use crate::core::row::layout::Row;

@@ -7,9 +7,9 @@ use super::*;
 use crate::core::format::partition::partition_hash;
 use crate::core::format::spec::{NameAdjustment, Oversized, Partitioning, TimeMode};
 use crate::core::format::topic::TopicTemplate;
+use crate::core::row::fixtures::{column_kind, table_of};
 use crate::core::row::image::PartialRow;
 use crate::core::row::layout::RowLayout;
-use crate::core::row::layout::tests::{any_kind, table_of};
 use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{ColumnKind, Storage};
 
@@ -338,7 +338,7 @@ fn warns_about_surprising_output() {
 proptest! {
     #[test]
     fn arbitrary_input_yields_json_or_error(
-        kind in any_kind(),
+        kind in any::<u64>().prop_map(column_kind),
         name in "(?s).{1,9}",
         mut raw in prop::collection::vec(any::<u8>(), 40),
         time in prop::sample::select(TimeMode::ALL),

@@ -22,4 +22,5 @@ pub mod spec;
 mod table;
 mod temporal;
 pub mod topic;
+pub mod topic_list;
 mod transaction;

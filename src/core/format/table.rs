@@ -9,7 +9,7 @@ use crate::core::format::json_writer::JsonWriter;
 use crate::core::format::partition::partition_hash;
 use crate::core::format::record::{FormatWarning, Record};
 use crate::core::format::spec::{ColumnLists, Partitioning, RecordSpec};
-use crate::core::format::topic::TopicList;
+use crate::core::format::topic_list::TopicList;
 use crate::core::row::layout::{Row, RowLayout};
 use crate::core::sql::name::TableName;
 use crate::core::table::schema::TableSchema;

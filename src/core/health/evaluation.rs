@@ -13,7 +13,7 @@ use crate::core::alert::open_findings::OpenFindings;
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::cutover::state::SourceViolation;
+use crate::core::cutover::server_command::SourceViolation;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::{JobPhase, JobSummary};
 use crate::core::job::merge::EffectiveState;

@@ -3,8 +3,9 @@
 //! `summary` collects the facts and `evaluation::evaluate` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 
 pub mod evaluation;
+pub mod fixtures;
 pub mod observed_lags;
 pub mod summary;
 
 #[cfg(test)]
-pub(crate) mod evaluation_tests;
+mod evaluation_tests;

@@ -77,7 +77,7 @@ fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::placement::ranking::tests::spec;
+    use crate::core::job::fixtures::spec;
     use crate::core::table::mapping::RowKind;
 
     #[test]

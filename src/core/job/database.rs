@@ -107,3 +107,8 @@ pub enum TlsMode {
     /// Like `VerifyCa`, and the certificate must also match the host name.
     VerifyIdentity,
 }
+
+/// Whether the job's TLS settings verify the server's identity.
+pub(crate) fn verifies_identity(spec: &DatabaseSpec) -> bool {
+    spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
+}

@@ -4,6 +4,7 @@ pub(crate) mod backlog;
 pub mod database;
 pub(crate) mod database_group;
 pub(crate) mod failure;
+pub mod fixtures;
 pub(crate) mod job_file;
 pub(crate) mod kafka_sink;
 pub mod merge;

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::core::ids::{Incarnation, JobName};
 use crate::core::job::merge::merge_extra;
 use crate::core::job::record::JobRecord;
+use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::stored_json::Extra;
 
 pub(crate) trait Register: Serialize + DeserializeOwned {
@@ -64,6 +65,14 @@ impl RegisterWrite {
         });
         record.extra = merge_extra(&record.extra, &self.field);
         (record.incarnation == self.incarnation).then_some(record)
+    }
+}
+
+impl Register for ResolveRequest {
+    const FIELD: &'static str = "conflict_order";
+
+    fn version(&self) -> u64 {
+        self.number
     }
 }
 

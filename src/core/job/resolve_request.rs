@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::OnConflict;
-use crate::core::job::register::Register;
 use crate::core::stream::transaction_set::TransactionId;
 
 /// A `peer resolve` request. Only the latest is stored, because a job pauses at one transaction at a time.
@@ -15,12 +14,4 @@ pub struct ResolveRequest {
     /// Replaces the job's `on_conflict` for that transaction.
     pub policy: OnConflict,
     pub author: String,
-}
-
-impl Register for ResolveRequest {
-    const FIELD: &'static str = "conflict_order";
-
-    fn version(&self) -> u64 {
-        self.number
-    }
 }

@@ -97,7 +97,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::apply::net_effect::tests::table_with_key;
+    use crate::core::row::fixtures::table_with_key;
     use crate::core::stream::schema_change;
 
     fn ddl(kind: DdlKind, steps: Vec<DdlStep>) -> Ddl {

@@ -363,22 +363,6 @@ pub struct ErrorRepetition {
 }
 
 impl ErrorReport {
-    #[cfg(test)]
-    pub(crate) fn fatal(code: ErrorCode, text: &str, fix: &str) -> Self {
-        Self {
-            at: "t".into(),
-            class: Disposition::Fatal,
-            code,
-            text: text.into(),
-            summary: None,
-            gtid: None,
-            fix: fix.into(),
-            remedy: None,
-            faults: Vec::new(),
-            repeated: None,
-        }
-    }
-
     pub fn brief(&self) -> &Redactable {
         self.summary.as_ref().unwrap_or(&self.text)
     }

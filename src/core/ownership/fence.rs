@@ -65,6 +65,9 @@ impl FenceRow {
     /// The `owner_name` of a fence that a cut-over has closed permanently. Peer names cannot contain a space.
     pub(crate) const RETIRED: &str = "peer switch";
 
+    pub const FOREIGN_PROGRESS_FIX: &str = "to leave the target to the other job, run `peer purge JOB`, which does not touch that \
+        progress. To take over from the other job, run `peer submit FILE --adopt`";
+
     /// Returns how much longer the owner counts as alive because of its last write; `None` if there is no such owner.
     pub(crate) fn owner_alive_for(&self) -> Option<Duration> {
         /// Heartbeats are written every 2 s and read every second.

@@ -117,8 +117,9 @@ fn changes(old: &BTreeMap<(Task, NodeId), Line>, new: &BTreeMap<(Task, NodeId), 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::health::fixtures::member;
+    use crate::core::job::fixtures::spec;
     use crate::core::member::{Member, MemberState};
-    use crate::core::placement::ranking::tests::{member, spec};
 
     fn observe(explanations: &mut Explanations, roster: &[Member], at: &str) {
         explanations.observe(&JobRankings::new(&spec("orders"), roster, None, None), || at.to_owned());

@@ -3,10 +3,11 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::core::health::fixtures::member;
+use crate::core::job::fixtures::spec;
 use crate::core::job::spec::{Affinity, Preferences, SpreadTarget};
 use crate::core::member::TaskCounts;
 use crate::core::placement::ranking::rank;
-use crate::core::placement::ranking::tests::{member, spec};
 
 fn affinity(attribute: &str, value: &str, weight: i32) -> Affinity {
     let test = Constraint {

@@ -485,4 +485,4 @@ fn ticket(seed: u64, n: u64) -> u64 {
 
 #[cfg(test)]
 #[path = "ranking_tests.rs"]
-pub(crate) mod tests;
+mod tests;

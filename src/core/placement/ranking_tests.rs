@@ -1,98 +1,11 @@
 //! Tests of eligibility, ranking order, and the reasons given for ineligible peers.
 
 use super::*;
-use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
-use crate::core::job::spec::{
-    ApplySpec, Compression, LinkSpec, MysqlSink, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, StartPoint,
-};
+use crate::core::health::fixtures::member;
+use crate::core::job::database::Secret;
+use crate::core::job::fixtures::{constraint, spec};
 use crate::core::member::TaskCounts;
-use crate::core::scope::selection::Selection;
 use crate::core::secret_inventory::SecretInventory;
-
-fn database() -> DatabaseSpec {
-    DatabaseSpec {
-        host: "h".into(),
-        port: 3306,
-        user: "u".into(),
-        password: Secret::Text(String::new()),
-        tls: TlsMode::Preferred,
-        tls_ca: None,
-        tls_certificate: None,
-        ignores_binlog: false,
-    }
-}
-
-fn constraint(attribute: &str, value: &str) -> Constraint {
-    Constraint {
-        attribute: attribute.into(),
-        operator: "=".into(),
-        value: value.into(),
-    }
-}
-
-pub(crate) fn spec(name: &str) -> JobSpec {
-    JobSpec {
-        name: crate::core::ids::JobName(name.into()),
-        datacenters: vec![],
-        constraints: vec![],
-        source: SourceSpec {
-            relay_bytes: None,
-            standbys: Vec::new(),
-            endpoint: database(),
-            start: StartPoint::Now,
-            constraints: vec![constraint("${node.datacenter}", "shanghai")],
-            snapshot: Default::default(),
-            preferences: Preferences::default(),
-        },
-        sink: SinkTaskSpec {
-            constraints: vec![constraint("${node.datacenter}", "beijing")],
-            preferences: Preferences::default(),
-            kind: SinkSpec::Mysql(MysqlSink {
-                newest_column: None,
-                reverse_job: None,
-                has_loop_guard: false,
-                endpoint: database(),
-                meta_schema: "m".into(),
-                on_ddl: Default::default(),
-                on_conflict: Default::default(),
-                drop_triggers: false,
-                existing_table: Default::default(),
-            }),
-        },
-        selection: Selection::default(),
-        resyncs: Default::default(),
-        imported: None,
-        verify: None,
-        tables: vec![],
-        link: LinkSpec {
-            compression: Compression::None,
-            rate_bytes: 0,
-            batch_bytes: 1,
-            batch_delay_ms: 0,
-        },
-        apply: ApplySpec {
-            connections: Default::default(),
-            max_threads_running: Default::default(),
-            group_transactions: 1,
-            group_bytes: 1,
-            check: Default::default(),
-        },
-        preferences: Preferences::default(),
-        restart: Default::default(),
-        reschedule: Default::default(),
-    }
-}
-
-pub(crate) fn member(name: &str, datacenter: &str) -> Member {
-    let id = NodeId(format!("id-{name}"));
-    Member {
-        id,
-        name: name.into(),
-        datacenter: datacenter.into(),
-        capacity: 8,
-        ..Member::default()
-    }
-}
 
 fn rules(ranking: &Ranking) -> Vec<(&str, Outcome, &str)> {
     ranking

@@ -197,8 +197,8 @@ impl ReachabilityTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::job::fixtures::spec;
     use crate::core::job::spec::Constraint;
-    use crate::core::placement::ranking::tests::spec;
 
     const SECOND: Duration = Duration::from_secs(1);
 

@@ -94,9 +94,10 @@ pub(crate) fn explain_choice(ranking: &Ranking, task: Task, roster: &[Member], r
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::health::fixtures::member;
+    use crate::core::job::fixtures::spec;
     use crate::core::member::MemberState;
     use crate::core::placement::ranking::rank;
-    use crate::core::placement::ranking::tests::{member, spec};
 
     #[test]
     fn every_peer_is_counted_once() {

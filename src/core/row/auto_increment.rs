@@ -45,11 +45,11 @@ pub(crate) fn counter_value(row: &Row, column: usize, table: &TableSchema, layou
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
 
     fn table(options: &str) -> TableSchema {
         TableSchema {
-            definition: crate::core::table::schema::parsed(&format!(
+            definition: crate::core::row::fixtures::parsed(&format!(
                 "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL COMMENT 'no AUTO_INCREMENT here',\n  \
                  PRIMARY KEY (`id`)\n){options} COMMENT='x AUTO_INCREMENT=3'"
             )),

@@ -244,7 +244,7 @@ fn has_changed(at: usize, before: &PartialRow, after: &PartialRow, values: &Valu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     fn name(table: &str) -> TableName {
@@ -297,7 +297,7 @@ mod tests {
     /// Builds tables with one foreign key each, from tuples of table name, parent name and referential actions.
     fn defined(tables: &[(&str, &str, &str)]) -> Vec<TableSchema> {
         let made = |(of, parent, rules): &(&str, &str, &str)| TableSchema {
-            definition: crate::core::table::schema::parsed(&format!(
+            definition: crate::core::row::fixtures::parsed(&format!(
                 "CREATE TABLE `{of}` (\n  `c0` year,\n  `c1` year,\n  CONSTRAINT `fk` FOREIGN KEY (`c1`) REFERENCES `{parent}` (`c0`) {rules}\n) ENGINE=InnoDB"
             )),
             ..table(of, &[(parent, "c0")])

@@ -89,7 +89,7 @@ impl PartialRow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     fn layout() -> RowLayout {

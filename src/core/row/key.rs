@@ -103,13 +103,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::row::layout::tests::{any_kind, table_of};
+    use crate::core::row::fixtures::{column_kind, table_of};
     use crate::core::row::temporal::{DateTimeValue, TimeValue};
     use crate::core::row::value::Value;
     use crate::core::table::schema::Storage;
 
     fn orderable() -> impl Strategy<Value = ColumnKind> {
-        any_kind().prop_filter("ordered by the server", is_locally_ordered)
+        any::<u64>()
+            .prop_map(column_kind)
+            .prop_filter("ordered by the server", is_locally_ordered)
     }
 
     /// Returns a valid encoding of a random value, with temporal fields and decimal digits within their ranges.

@@ -300,49 +300,11 @@ pub fn is_set(bits: &[u8], column: usize) -> bool {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::sql::name::TableName;
-    use crate::core::table::schema::Column;
-
-    /// Returns a table with these columns. The first `key` columns form its primary key.
-    pub(crate) fn table_of(kinds: Vec<ColumnKind>, key: usize) -> TableSchema {
-        let column = |(at, kind)| Column::new(format!("c{at}"), kind);
-        let columns = kinds.into_iter().enumerate().map(column).collect();
-        TableSchema::new(TableName::new("s", "t"), columns, key)
-    }
-
-    pub(crate) fn any_kind() -> impl Strategy<Value = ColumnKind> {
-        let labels = |count: usize| (0..count).map(|at| format!("l{at}")).collect::<Vec<_>>();
-        prop_oneof![
-            (prop::sample::select(vec![1u8, 2, 3, 4, 8]), any::<bool>())
-                .prop_map(|(bytes, unsigned)| ColumnKind::Int { bytes, unsigned }),
-            (1u8..=65)
-                .prop_flat_map(|p| (Just(p), 0..=p.min(30)))
-                .prop_map(|(precision, scale)| ColumnKind::Decimal { precision, scale }),
-            Just(ColumnKind::Float),
-            Just(ColumnKind::Double),
-            (1u8..=64).prop_map(|bits| ColumnKind::Bit { bits }),
-            Just(ColumnKind::Year),
-            Just(ColumnKind::Date),
-            (0u8..=6).prop_map(|fsp| ColumnKind::Time { fsp }),
-            (0u8..=6).prop_map(|fsp| ColumnKind::DateTime { fsp }),
-            (0u8..=6).prop_map(|fsp| ColumnKind::Timestamp { fsp }),
-            (1u32..1020).prop_map(|bytes_max| ColumnKind::Char { bytes_max }),
-            (1u32..1020).prop_map(|bytes_max| ColumnKind::VarChar { bytes_max }),
-            (1u32..=255).prop_map(|bytes| ColumnKind::Binary { bytes }),
-            (1u32..1020).prop_map(|bytes_max| ColumnKind::VarBinary { bytes_max }),
-            (1u8..=4).prop_map(|length_bytes| ColumnKind::Blob { length_bytes }),
-            (1u8..=4).prop_map(|length_bytes| ColumnKind::Text { length_bytes }),
-            Just(ColumnKind::Json),
-            Just(ColumnKind::Geometry),
-            Just(ColumnKind::Vector),
-            (1usize..300).prop_map(move |count| ColumnKind::Enum { members: labels(count) }),
-            (1usize..=64).prop_map(move |count| ColumnKind::Set { members: labels(count) }),
-        ]
-    }
+    use crate::core::row::fixtures::{column_kind, table_of};
 
     fn any_value(storage: Storage) -> BoxedStrategy<Option<Vec<u8>>> {
         let length = match storage {
@@ -353,7 +315,7 @@ pub(crate) mod tests {
     }
 
     fn any_row() -> impl Strategy<Value = (TableSchema, Vec<Option<Vec<u8>>>)> {
-        prop::collection::vec(any_kind(), 1..20).prop_flat_map(|kinds| {
+        prop::collection::vec(any::<u64>().prop_map(column_kind), 1..20).prop_flat_map(|kinds| {
             let values: Vec<_> = kinds.iter().map(|kind| any_value(kind.storage())).collect();
             (Just(table_of(kinds, 0)), values)
         })

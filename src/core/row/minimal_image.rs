@@ -83,8 +83,8 @@ impl MinimalImages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::row::fixtures::table_of;
     use crate::core::row::layout::Row;
-    use crate::core::row::layout::tests::table_of;
     use crate::core::table::schema::{ColumnKind, SchemaId};
 
     const TABLE: SchemaId = SchemaId(3);

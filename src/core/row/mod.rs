@@ -6,6 +6,7 @@ pub mod change;
 pub(crate) mod constant;
 pub(crate) mod decimal;
 pub mod error;
+pub mod fixtures;
 pub mod image;
 pub(crate) mod jsonb;
 pub mod key;

@@ -5,9 +5,8 @@
 
 use std::borrow::Cow;
 
-use crate::core::row::temporal::{DateTimeValue, TimeValue, low8, low16, packed_date_time, packed_time};
-
 use crate::core::row::error::ValueError;
+use crate::core::row::temporal::{DateTimeValue, TimeValue, low8, low16, packed_date_time, packed_time};
 use crate::core::row::{decimal, jsonb};
 use crate::core::table::schema::{ColumnKind, Storage};
 
@@ -165,7 +164,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::row::layout::tests::any_kind;
+    use crate::core::row::fixtures::column_kind;
 
     fn decode(kind: ColumnKind, raw: &[u8]) -> Value<'static> {
         match Value::decode(&kind, raw).unwrap() {
@@ -316,7 +315,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(kind in any_kind(), raw in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_bytes_never_panic(kind in any::<u64>().prop_map(column_kind), raw in prop::collection::vec(any::<u8>(), 0..80)) {
             let _ = Value::decode(&kind, &raw);
             if let Storage::Fixed(length) = kind.storage() {
                 let mut exact = raw;

@@ -9,7 +9,6 @@ use data_encoding::{HEXUPPER, HEXUPPER_PERMISSIVE};
 use crate::core::schema::collation::SqlCollation;
 use crate::core::schema::cursor::Cursor;
 use crate::core::schema::session::DdlSession;
-use crate::core::schema::stored_value::rounded;
 use crate::core::schema::{Result, unsupported};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,4 +162,31 @@ pub(crate) fn integer(bytes: &[u8]) -> Option<u64> {
     bytes
         .iter()
         .try_fold(0u64, |value, byte| Some(value.checked_mul(256)? | u64::from(*byte)))
+}
+
+/// Rounds half away from zero. Operates on the text, because a DECIMAL can have up to 65 digits.
+pub(super) fn rounded(number: &str, scale: usize) -> Option<String> {
+    let value = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
+    let plain = if number.contains(['e', 'E']) {
+        value.to_string()
+    } else {
+        number.to_owned()
+    };
+    let unsigned = plain.trim_start_matches(['+', '-']);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let fraction = fraction.bytes().chain(std::iter::repeat(b'0')).take(scale + 1);
+    let mut digits: Vec<u8> = format!("0{whole}").bytes().chain(fraction).collect();
+    if digits.pop()? >= b'5' {
+        let last = digits.iter().rposition(|digit| *digit != b'9')?;
+        digits[last] += 1;
+        digits[last + 1..].fill(b'0');
+    }
+    let sign = if value < 0.0 && digits.iter().any(|digit| *digit != b'0') {
+        "-"
+    } else {
+        ""
+    };
+    let (whole, fraction) = std::str::from_utf8(&digits).ok()?.split_at_checked(digits.len() - scale)?;
+    let point = if scale > 0 { "." } else { "" };
+    Some(format!("{sign}{:0>1}{point}{fraction}", whole.trim_start_matches('0')))
 }

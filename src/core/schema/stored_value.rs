@@ -6,7 +6,7 @@ use time::{Date, Duration, Month, PrimitiveDateTime};
 
 use crate::core::schema::collation::SqlCollation;
 use crate::core::schema::data_type::{DataType, Sign};
-use crate::core::schema::literal::{Literal, hex_bytes, integer};
+use crate::core::schema::literal::{Literal, hex_bytes, integer, rounded};
 use crate::core::schema::session::{DdlSession, offset_seconds};
 
 impl Literal {
@@ -122,33 +122,6 @@ fn label_position(value: &Literal, labels: &[Literal]) -> Option<usize> {
     let folded = value.text().trim_end_matches(' ').to_lowercase();
     let exact = labels.iter().position(|label| label == value);
     exact.or_else(|| labels.iter().position(|label| label.text().to_lowercase() == folded))
-}
-
-/// Rounds half away from zero. Operates on the text, because a DECIMAL can have up to 65 digits.
-pub(super) fn rounded(number: &str, scale: usize) -> Option<String> {
-    let value = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
-    let plain = if number.contains(['e', 'E']) {
-        value.to_string()
-    } else {
-        number.to_owned()
-    };
-    let unsigned = plain.trim_start_matches(['+', '-']);
-    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let fraction = fraction.bytes().chain(std::iter::repeat(b'0')).take(scale + 1);
-    let mut digits: Vec<u8> = format!("0{whole}").bytes().chain(fraction).collect();
-    if digits.pop()? >= b'5' {
-        let last = digits.iter().rposition(|digit| *digit != b'9')?;
-        digits[last] += 1;
-        digits[last + 1..].fill(b'0');
-    }
-    let sign = if value < 0.0 && digits.iter().any(|digit| *digit != b'0') {
-        "-"
-    } else {
-        ""
-    };
-    let (whole, fraction) = std::str::from_utf8(&digits).ok()?.split_at_checked(digits.len() - scale)?;
-    let point = if scale > 0 { "." } else { "" };
-    Some(format!("{sign}{:0>1}{point}{fraction}", whole.trim_start_matches('0')))
 }
 
 fn approximate(value: f64) -> Option<String> {

@@ -160,7 +160,7 @@ fn keep_last(value: &[u8], count: usize, is_utf8: bool) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::table::schema::parsed;
+    use crate::core::row::fixtures::parsed;
     use crate::core::table::transform::Constant;
 
     fn masked(mask: &Mask, column: &str, value: &[u8]) -> Result<Vec<u8>, &'static str> {

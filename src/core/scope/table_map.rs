@@ -422,7 +422,7 @@ mod tests {
         let column = |name| Column::new(name, ColumnKind::INT);
         let columns = ["id", "total", "note"].map(column).into();
         TableSchema {
-            definition: crate::core::table::schema::parsed(
+            definition: crate::core::row::fixtures::parsed(
                 "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \
                          KEY `n` (`note`)\n) ENGINE=InnoDB",
             ),
@@ -470,7 +470,7 @@ mod tests {
         assert_eq!(target.key.as_ref().expect("has a key").columns, [1]);
         assert_eq!(
             target.definition,
-            crate::core::table::schema::parsed("CREATE TABLE `orders` (`amount` int, `id` int NOT NULL, PRIMARY KEY (`id`))")
+            crate::core::row::fixtures::parsed("CREATE TABLE `orders` (`amount` int, `id` int NOT NULL, PRIMARY KEY (`id`))")
         );
     }
 

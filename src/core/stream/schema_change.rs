@@ -316,7 +316,7 @@ pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::{Column, ColumnKind};
 
     fn name(table: &str) -> TableName {

@@ -170,7 +170,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::scope::selection::Selection;
     use crate::core::stream::transaction_set::TransactionSet;
     use crate::core::table::schema::{Cascade, ColumnKind};

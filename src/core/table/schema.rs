@@ -477,21 +477,3 @@ fn decimal_bytes(precision: u8, scale: u8) -> u8 {
     let side = |digits: u8| digits / 9 * 4 + (digits % 9).div_ceil(2);
     side(precision.saturating_sub(scale)) + side(scale)
 }
-
-/// Parses a definition of a table in the schema `s`.
-#[cfg(test)]
-pub(crate) fn parsed(create_sql: &str) -> Arc<TableDefinition> {
-    Arc::new(TableDefinition::parse(create_sql, "s").expect(create_sql))
-}
-
-#[cfg(test)]
-impl ColumnKind {
-    pub(crate) const INT: Self = Self::Int {
-        bytes: 4,
-        unsigned: false,
-    };
-    pub(crate) const TINYINT_UNSIGNED: Self = Self::Int {
-        bytes: 1,
-        unsigned: true,
-    };
-}

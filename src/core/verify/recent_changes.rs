@@ -150,7 +150,7 @@ fn rows_of(effect: &TableEffect) -> impl Iterator<Item = &Row> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
     use crate::core::table::schema::SchemaId;
 
     fn group(first: i32, rows: i32) -> (Group, GroupTables) {

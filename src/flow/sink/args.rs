@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
-use crate::core::check::circular::PrecedingJobs;
+use crate::core::check::other_jobs::PrecedingJobs;
 use crate::core::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
 use crate::core::job::backlog;
 use crate::core::job::resolve_request::ResolveRequest;

@@ -30,6 +30,7 @@ use crate::core::job::resolve_request::ResolveRequest;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use crate::core::stream::item::Item;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::resync_step::ResyncAnswer;
@@ -38,7 +39,6 @@ use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
 use crate::flow::sink::live_limits::LiveLimits;
 use crate::flow::sink::meter::SinkMeter;
-use crate::flow::sink::receiver::ReceivedItem;
 use crate::store::spill::SpillFolder;
 
 /// The items that arrive from the source, in source order.
@@ -246,4 +246,12 @@ impl SinkReporter {
     pub fn accept_minimal_images(&self, tables: Vec<SchemaId>) {
         self.minimal.send_replace(tables);
     }
+}
+
+/// An item, and the credit that is released when it has been applied.
+#[derive(Debug)]
+pub struct ReceivedItem {
+    pub item: Item,
+    /// The batch's size on the link if this is the last item of its batch, otherwise 0.
+    pub credit: u64,
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::check::finding::Severity;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::ErrorReport;
-use crate::flow::error::FlowError;
+use crate::flow::error::{FlowError, refuse};
 use crate::flow::sink::args::{SinkArgs, SourcePeer};
 use crate::flow::sink::{OwnershipStore, Sink};
 use crate::wire::json::Json;
@@ -90,13 +90,4 @@ pub(crate) async fn with_missing_privileges<S: Sink>(error: FlowError, target: &
         _ => error,
     }
     .classify(has_run)
-}
-
-/// Fails with all findings of severity `least` or worse.
-pub(crate) fn refuse(findings: &[Finding], least: Severity) -> Result<(), FlowError> {
-    let faults = faults(findings, least);
-    if faults.is_empty() {
-        return Ok(());
-    }
-    Err(FlowError::Refused(faults))
 }

@@ -24,9 +24,9 @@ use crate::core::table::schema::SchemaId;
 use crate::flow::answer_queue::take_all;
 use crate::flow::byte_channel::ByteSender;
 use crate::flow::error::FlowError;
-use crate::flow::sink::SinkFeedback;
 use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::window_budget::WindowShare;
+use crate::flow::sink::{ReceivedItem, SinkFeedback};
 use crate::timer::aligned_ticker;
 use crate::transport::stream::{FrameReceiver, FrameSender};
 use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch};
@@ -57,14 +57,6 @@ const ACK_BYTES: u64 = 1024 * 1024;
 /// Number of round trips that the window is sized to cover. One is not enough, because a batch can be applied only when it is
 /// complete. On a lossy link that requires retransmissions, which may be lost as well.
 const CREDIT_ROUND_TRIPS: u32 = 4;
-
-/// An item, and the credit that is released when it has been applied.
-#[derive(Debug)]
-pub struct ReceivedItem {
-    pub item: Item,
-    /// The batch's size on the link if this is the last item of its batch, otherwise 0.
-    pub credit: u64,
-}
 
 #[derive(Debug)]
 pub struct ReceiverArgs {

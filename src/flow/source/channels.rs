@@ -4,11 +4,14 @@ use std::collections::HashSet;
 
 use tokio::sync::watch;
 
-use crate::core::job::status::{DurablePosition, ErrorReport, PreparedWait};
+use crate::core::job::status::{DefinitionProgress, DurablePosition, ErrorReport, PreparedWait, SourcePhase};
+use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::binlog_position::BinlogPosition;
 use crate::core::stream::item::Item;
 use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::resync_step::ResyncAnswer;
+use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::SchemaId;
 use crate::wire::weight::item_bytes;
 
@@ -52,4 +55,39 @@ pub struct SinkRequests {
     pub resumption: watch::Sender<Option<Resumption>>,
     /// The sink's answers to the steps of a resynchronization (`flow::answer_queue`).
     pub answers: watch::Sender<Vec<ResyncAnswer>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceHeartbeat {
+    pub executed: TransactionSet,
+    /// The source server's clock, in microseconds since 1970.
+    pub source_now_us: u64,
+    /// Why the polled server might not be the job's current source; `None` if there is no reason to doubt it.
+    pub doubt: Option<Redactable>,
+}
+
+/// The stage's position, published at each heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InterleaveView {
+    pub phase: SourcePhase,
+    /// The merged transactions, as a GTID set in canonical form.
+    pub read: String,
+    pub position: BinlogPosition,
+    /// The stream ended with a schema change or a change of scope.
+    pub is_over: bool,
+}
+
+/// Queue capacity, both for items waiting for the sender and for event batches waiting for the interleaver. The memory budget
+/// separately limits their total size in bytes.
+pub(crate) const QUEUE_ITEMS: usize = 4096;
+
+/// The channels through which the stages share their status and the sink's requests.
+#[derive(Debug, Default)]
+pub struct SourceWatches {
+    pub view: watch::Sender<InterleaveView>,
+    pub requests: SinkRequests,
+    pub heartbeats: watch::Sender<SourceHeartbeat>,
+    pub prepared: watch::Sender<TransactionSet>,
+    pub tables_read: watch::Sender<Option<DefinitionProgress>>,
+    pub server: watch::Sender<Option<String>>,
 }

@@ -5,19 +5,10 @@
 
 use tokio::sync::watch;
 
-use crate::core::redactable::Redactable;
 use crate::core::stream::transaction_set::TransactionSet;
+use crate::flow::source::channels::SourceHeartbeat;
 use crate::wire::json::Json;
 use crate::wire::message::SourceToSink;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SourceHeartbeat {
-    pub executed: TransactionSet,
-    /// The source server's clock, in microseconds since 1970.
-    pub source_now_us: u64,
-    /// Why the polled server might not be the job's current source; `None` if there is no reason to doubt it.
-    pub doubt: Option<Redactable>,
-}
 
 /// Supplies the sender with the latest heartbeat.
 #[derive(Clone, Debug)]

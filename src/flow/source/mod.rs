@@ -1,4 +1,4 @@
-//! The sending end of a stream: batches items and sends them within the credit and the rate limit.
+//! The interface between the source task and each kind of source.
 
 pub mod channels;
 pub mod heartbeat;
@@ -7,3 +7,35 @@ pub mod sender;
 pub(crate) mod sender_meter;
 pub mod series;
 pub(crate) mod split;
+pub mod task;
+
+use std::convert::Infallible;
+
+use futures_util::future::BoxFuture;
+
+use crate::core::ids::JobId;
+use crate::core::job::spec::JobSpec;
+use crate::core::stream::progress::Progress;
+use crate::flow::byte_channel::ByteSender;
+use crate::flow::error::FlowError;
+use crate::flow::source::channels::{Outgoing, SourceWatches};
+
+/// Produces the items of one subscription. It knows nothing about the link that carries them.
+pub trait Source: Send {
+    /// Sends the items that follow `job.progress` to `job.out`, in source order, until it fails or the future is dropped.
+    fn run(self: Box<Self>, job: SourceJob<'_>) -> BoxFuture<'_, Result<Infallible, FlowError>>;
+}
+
+/// What a source needs to serve one subscription.
+pub struct SourceJob<'a> {
+    pub id: JobId,
+    /// The label of the task's metrics.
+    pub task: String,
+    pub spec: JobSpec,
+    /// What the target has committed. It comes from another peer, and must be validated.
+    pub progress: Progress,
+    /// Maximum bytes of rows that the source may buffer, in addition to those in `out`.
+    pub budget_bytes: usize,
+    pub out: ByteSender<Outgoing>,
+    pub watches: &'a SourceWatches,
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use crate::core::cutover::state::{Cutover, SourceViolation};
+use crate::core::cutover::server_command::SourceViolation;
 use crate::core::job::database::address;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::selector::TableSelector;
@@ -28,17 +28,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until a source server accepts application writes again, for example after a restart or a failover.
-pub(crate) async fn reopened(spec: &JobSpec, cutover: &Cutover) -> SourceViolation {
+pub(crate) async fn reopened(spec: &JobSpec, uses_offline_mode: bool) -> SourceViolation {
     loop {
         sleep(CHECK_INTERVAL).await;
-        if let Ok(Some(server)) = writable_server(spec, cutover).await {
+        if let Ok(Some(server)) = writable_server(spec, uses_offline_mode).await {
             let text = format!("The old source {server} accepts writes from applications again.");
             return SourceViolation { is_write: false, text };
         }
     }
 }
 
-async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<String>, Error> {
+async fn writable_server(spec: &JobSpec, uses_offline_mode: bool) -> Result<Option<String>, Error> {
     credentials::permit(spec, Task::Source)?;
     let server = ReplicaSet::of(&spec.source).choose().await?;
     let mut session = session::connect(&server).await?;
@@ -46,7 +46,7 @@ async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<Str
     let sql = format!("SELECT @@GLOBAL.read_only, {offline} OR {super_read_only}");
     let (is_read_only, stops_definers) = session.first::<(bool, bool)>(sql).await?.unwrap_or_default();
     session.close().await;
-    Ok((!is_read_only || cutover.uses_offline_mode && !stops_definers).then(|| address(&server)))
+    Ok((!is_read_only || uses_offline_mode && !stops_definers).then(|| address(&server)))
 }
 
 /// Follows the old source's binlog from `reader.from` until it finds a transaction that changes rows of the job's tables and was
@@ -56,11 +56,11 @@ async fn writable_server(spec: &JobSpec, cutover: &Cutover) -> Result<Option<Str
 /// The server cannot be read. The call can be retried.
 pub(crate) async fn foreign_write(
     spec: &JobSpec,
-    cutover: &Cutover,
+    old_source: &(String, u16),
     reader: &mut ReaderOptions,
 ) -> Result<SourceViolation, Error> {
     credentials::permit(spec, Task::Source)?;
-    let server = spec.source.endpoint.at(&cutover.source);
+    let server = spec.source.endpoint.at(old_source);
     let wanted = spec.scope().selector();
     let mut session = session::connect(&server).await?;
     let flavor = session.flavor();

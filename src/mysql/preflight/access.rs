@@ -2,23 +2,22 @@
 
 use itertools::Itertools;
 
-use crate::config::secrets;
 use crate::core::check::finding::{Check, Finding, Severity};
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::check::report::ConnectFailure;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
-use crate::core::job::database::{DatabaseSpec, Secret};
+use crate::core::job::database::DatabaseSpec;
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::sql::name::TableName;
+use crate::flow::login_checks::{is_loopback, section};
 use crate::mysql::authentication::Identity;
 use crate::mysql::error::Error;
 use crate::mysql::error_fix::pin_fix;
 use crate::mysql::flavor::hosting::Hosting;
 use crate::mysql::flavor::{NEWEST_TESTED, SUPPORTED};
 use crate::mysql::grants::Grants;
-use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions::binlog_end;
 
@@ -107,43 +106,6 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
             pin_fix(certificate.as_deref(), secret.as_deref()),
         ),
     })
-}
-
-pub fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-fn section(side: &str) -> &'static str {
-    if side == "source" { "source" } else { "sink" }
-}
-
-/// Checks that the password is not written in the job itself, because every peer stores a copy of the job on disk.
-pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Finding {
-    let object = format!("password for the {side}");
-    let check = Check::new(ErrorCode::PasswordInJob, &object);
-    let first_step = match spec.imported {
-        Some(_) => "DTLE's format has no secrets, so convert the file with `peer convert FILE > job.toml`. In job.toml, ",
-        None => "",
-    };
-    match &endpoint.password {
-        Secret::Text(text) if !text.is_empty() => check.warn(
-            "in plain text in the job, and every peer stores a copy of the job",
-            "a secret, stored only on the machines that log in",
-            format!(
-                "{first_step}set password = {{ secret = \"{side}\" }} under [{}], and on each of those machines run: peer secret \
-                 set {side} --for {}{}",
-                section(side),
-                secrets::endpoint(&endpoint.host, endpoint.port),
-                if section(side) == "sink" { " --use write" } else { "" }
-            ),
-        ),
-        Secret::Text(_) => check.warn(
-            format!("`{}` has no password", endpoint.user),
-            "an account with a password",
-            format!("ALTER USER {} IDENTIFIED BY '…'", quote::text(&endpoint.user)),
-        ),
-        Secret::Named(_) | Secret::CommandLine(_) => check.ok("not stored in the job"),
-    }
 }
 
 /// Reports the server's version and its managed service, if any. Later findings phrase their fixes for that service.

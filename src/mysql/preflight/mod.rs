@@ -24,6 +24,7 @@ use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::schema::TableDefinition;
 use crate::core::schema::data_type::DataType;
 use crate::core::sql::name::TableName;
+use crate::flow::login_checks::check_secret;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::log_coverage::LogCoverage;
@@ -33,7 +34,7 @@ use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
 use source_tables::ReadableTables;
 
-pub use access::{check_secret, connect_failure, is_loopback, probe};
+pub use access::{connect_failure, probe};
 pub use other_jobs::{upstream, writers};
 pub use pair::check_pair;
 pub(crate) use settings::check_gtid_features;
@@ -62,7 +63,7 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
             return Ok(report);
         }
     };
-    findings.push(access::check_secret(spec, endpoint, "source"));
+    findings.push(check_secret(spec, endpoint, "source"));
     let Some(mut session) = access::connect_checked(endpoint, "source", findings).await else {
         return Ok(report);
     };

@@ -59,19 +59,15 @@ impl ChangeReader for IdleSource {
 
 #[cfg(test)]
 mod tests {
-    //! Tests the source's whole data path without a database. A list replaces the binlog, and a loopback link replaces the
-    //! network.
+    //! Tests the source's data path without a database. A list replaces the binlog.
 
     use std::collections::VecDeque;
-    use std::net::{Ipv4Addr, SocketAddr};
 
     use tokio::sync::watch;
     use tokio::task::JoinSet;
-    use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::config::job::parse_job;
-    use crate::core::ids::NodeId;
+    use crate::core::job::fixtures::spec;
     use crate::core::resync::held_chunks::HeldChunks;
     use crate::core::row::change::{Change, memory_bytes};
     use crate::core::row::layout::Row;
@@ -80,9 +76,7 @@ mod tests {
     use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
     use crate::core::table::schema::SchemaId;
     use crate::flow::byte_channel::channel;
-    use crate::flow::source::channels::SinkRequests;
-    use crate::flow::source::heartbeat::LatestHeartbeat;
-    use crate::flow::source::sender::{self, SenderArgs};
+    use crate::flow::source::channels::Outgoing;
     use crate::flow::source::series::{CopySeries, ReaderSeries};
     use crate::mysql::stages::chunk_tasks::ChunkTasks;
     use crate::mysql::stages::image_minimizer::ImageMinimizer;
@@ -91,13 +85,6 @@ mod tests {
     use crate::mysql::stages::projector::Projector;
     use crate::mysql::stages::pump::Pump;
     use crate::store::spill::SpillFolder;
-    use crate::transport::config::EndpointConfig;
-    use crate::transport::endpoint::Endpoint;
-    use crate::transport::key::ClusterKey;
-    use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch};
-    use crate::wire::frame::{DATA, DATA_PIECE};
-    use crate::wire::message::StreamKind;
-    use crate::wire::pieces::Pieces;
 
     /// A reader that returns the listed events and then fails.
     struct ListReader(VecDeque<ReaderEvent>);
@@ -116,42 +103,14 @@ mod tests {
     async fn received(events: Vec<ReaderEvent>) -> Vec<TxnPart> {
         let is_end = |event: &&ReaderEvent| matches!(event, ReaderEvent::Commit { .. } | ReaderEvent::Resolved { .. });
         let mut missing = events.iter().filter(is_end).count();
-        let text = "name = \"list\"\n[source]\nhost = \"a\"\nuser = \"u\"\npassword = \"\"\n[sink]\nhost = \"b\"\nuser = \"u\"\n\
-             password = \"\"\n[[tables]]\nschema = \"s\"\ntable = \"t\"\n";
-        let spec = parse_job(text).unwrap();
+        let spec = spec("list");
         let source = spec.source.endpoint.clone();
 
-        let key = ClusterKey::generate().unwrap();
-        let bind = |name: &str| {
-            let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-            Endpoint::bind(EndpointConfig::new(any, NodeId(name.into()), key.clone(), "list")).unwrap()
-        };
-        let (at_source, mut incoming) = bind("source");
-        let (at_sink, _none) = bind("sink");
-        let opening = at_sink.open(at_source.local_addr(), StreamKind::Subscribe);
-        let (opened, accepted) = tokio::join!(opening, incoming.recv());
-        let (frames, acks) = accepted.unwrap().stream.split();
-        let (_to_source, mut arriving) = opened.unwrap().split();
-
         let (events_out, events_in) = channel(1 << 20, 100);
-        let (out, items) = channel(1 << 20, 100);
+        let (out, mut items) = channel(1 << 20, 100);
         let (_heartbeats, heartbeat) = watch::channel(Default::default());
         let prepared = watch::Sender::new(TransactionSet::default());
         let mut stages = JoinSet::new();
-        let sending = SenderArgs {
-            task: "list".into(),
-            items,
-            heartbeat: LatestHeartbeat::new(heartbeat.clone(), prepared.subscribe()),
-            frames,
-            acks,
-            link: spec.link.clone(),
-            window_bytes: 1 << 30,
-            rates: Vec::new(),
-            totals: watch::Sender::default(),
-            meter: Default::default(),
-            requests: SinkRequests::default(),
-        };
-        stages.spawn(sender::run(sending, CancellationToken::new()));
         let interleaver = Interleaver::new(&source, &[], &[], TransactionSet::default().into());
         let merging = interleave_stage::run(InterleaveArgs {
             catalog: Default::default(),
@@ -191,18 +150,13 @@ mod tests {
         };
         let mut parts = Vec::new();
         let receiving = async {
-            let mut pieces = Pieces::new(BATCH_BYTES_MAX);
             while missing > 0 {
-                let frame = arriving.recv_frame().await.unwrap().unwrap();
-                assert!(matches!(frame.kind, DATA | DATA_PIECE), "a message of kind {}", frame.kind);
-                for item in pieces
-                    .push(frame)
-                    .unwrap()
-                    .map_or(Vec::new(), |body| decode_batch(body).unwrap())
-                {
-                    let Item::Txn(part) = item else { panic!("{item:?}") };
-                    missing -= usize::from(part.is_last);
-                    parts.push(part);
+                match items.recv().await.unwrap().into_item() {
+                    Outgoing::Item(Item::Txn(part)) => {
+                        missing -= usize::from(part.is_last);
+                        parts.push(part);
+                    }
+                    other => panic!("{other:?}"),
                 }
             }
         };

@@ -29,8 +29,7 @@ use crate::core::table::schema::TableSchema;
 use crate::flow::answer_queue::take_all;
 use crate::flow::byte_channel::{ByteReceiver, ByteSender};
 use crate::flow::error::FlowError;
-use crate::flow::source::channels::Outgoing;
-use crate::flow::source::heartbeat::SourceHeartbeat;
+use crate::flow::source::channels::{InterleaveView, Outgoing, SourceHeartbeat};
 use crate::flow::source::series::CopySeries;
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
@@ -42,17 +41,6 @@ use crate::mysql::stages::image_minimizer::ImageMinimizer;
 use crate::mysql::stages::interleaver::{Interleaver, bad_row};
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::scope_lookup::{AwaitedBacklog, ScopeLookup};
-
-/// The stage's position, published at each heartbeat.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct InterleaveView {
-    pub phase: SourcePhase,
-    /// The merged transactions, as a GTID set in canonical form.
-    pub read: String,
-    pub position: BinlogPosition,
-    /// The stream ended with a schema change or a change of scope.
-    pub is_over: bool,
-}
 
 pub struct InterleaveArgs {
     /// Determines the order of the sequence.

@@ -193,7 +193,7 @@ fn whole_rows(change: &mut Change, columns: usize) -> Vec<&mut Row> {
 /// The rows of an item for which only the server can evaluate the filter.
 fn filter_queries<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<Vec<FilterQuery<'a>>, Error> {
     let mut queries = Vec::new();
-    let mut judge = |id: SchemaId, row: &Row| {
+    let mut judge = |id: SchemaId, row: &Row| -> Result<(), Error> {
         let Some(table) = tables.get(&id) else { return Ok(()) };
         let Some(filter) = table.projection.filter() else {
             return Ok(());

@@ -20,7 +20,7 @@ use crate::core::job::database::{DatabaseSpec, address};
 use crate::core::job::spec::SourceSpec;
 use crate::core::redactable::Redactable;
 use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::flow::source::heartbeat::SourceHeartbeat;
+use crate::flow::source::channels::SourceHeartbeat;
 use crate::mysql::address_check::AddressCheck;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::log_coverage::LogCoverage;

@@ -1,17 +1,16 @@
-//! The data path of a source task: reader → pump → interleave stage → sender. The heartbeat and the chunk reads run concurrently.
+//! The data path of a MySQL source: reader → pump → interleave stage. The heartbeat and the chunk reads run concurrently.
 //!
-//! The source task's actor starts one flow per subscription. Any failure of the source ends the flow, and the sink subscribes
-//! again. A flow saves no state, because the next flow begins from the target's progress (docs/algorithms/copy.md).
+//! It runs for one subscription and saves no state, because the next one begins from the target's progress (docs/algorithms/copy.md).
 
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
@@ -19,10 +18,9 @@ use crate::core::check::circular;
 use crate::core::check::guard_context::GuardContext;
 use crate::core::ddl::mask_guard;
 use crate::core::error_code::ErrorCode;
-use crate::core::ids::{ClusterId, JobId};
+use crate::core::ids::ClusterId;
 use crate::core::job::database::address;
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::job::status::{DefinitionProgress, DurablePosition, SentTotals, SourceStatus};
 use crate::core::resync::held_chunks::HeldChunks;
 use crate::core::scope::job_scope::{JobScope, RestartPermission, ScopeEffect};
 use crate::core::sql::name::TableName;
@@ -35,12 +33,11 @@ use crate::core::stream::transaction_set::TransactionSet;
 use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
+use crate::flow::join::join_next;
 use crate::flow::patterns::compile_patterns;
-use crate::flow::source::channels::{MinimalTables, Outgoing, SinkRequests};
-use crate::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
-use crate::flow::source::sender::{self, SenderArgs};
-use crate::flow::source::sender_meter::SenderMeter;
-use crate::flow::source::series::{CopySeries, ReaderSeries, SenderWaitSeries};
+use crate::flow::source::channels::{MinimalTables, Outgoing, QUEUE_ITEMS, SourceWatches};
+use crate::flow::source::series::{CopySeries, ReaderSeries};
+use crate::flow::source::{Source, SourceJob};
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::log_coverage;
@@ -58,7 +55,7 @@ use crate::mysql::source::tables;
 use crate::mysql::stages::change_reader::{ChangeReader, IdleSource};
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::image_minimizer::ImageMinimizer;
-use crate::mysql::stages::interleave_stage::{self, InterleaveArgs, InterleaveView};
+use crate::mysql::stages::interleave_stage::{self, InterleaveArgs};
 use crate::mysql::stages::interleaver::Interleaver;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
@@ -67,186 +64,47 @@ use crate::mysql::stages::source_start::{self, SourceHistory, Start, schema_id};
 use crate::mysql::stages::{prerequisites, relay, source_watch};
 use crate::store::relay_log::RelayLog;
 use crate::store::spill::SpillFolder;
-use crate::timer::aligned_ticker;
-use crate::transport::rate_limit::RateLimit;
-use crate::transport::stream::Stream;
-use crate::wire::message::SourceToSink;
 
-/// Time allowed for the sender to report to the sink why the flow ended.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Queue capacity, both for items waiting for the sender and for event batches waiting for the interleaver. The memory budget
-/// separately limits their total size in bytes.
-const QUEUE_ITEMS: usize = 4096;
-const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// Time allowed for sending the events that were read before the reader failed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The wall clock as RFC 3339 text, for error reports only.
-pub type TimestampFn = Arc<dyn Fn() -> String + Send + Sync>;
-
-pub struct SourceArgs {
-    pub job: JobId,
-    pub spec: JobSpec,
-    /// The target's progress, from `Subscribe`.
-    pub progress: Progress,
-    /// Bytes of batches that may be in flight, from `Subscribe`.
-    pub window_bytes: u64,
+/// A MySQL or MariaDB server as the source of one subscription.
+pub struct MysqlSource {
     /// Part of the job's replica identity, with which it checks the source's history.
     pub cluster_id: ClusterId,
     /// Returns the loop guard's context. It reads the job table on every call, because the reverse job may be submitted after
     /// this task has started.
     pub guard: Arc<dyn Fn() -> GuardContext + Send + Sync>,
-    /// The stream to the sink. Its `Subscribe` message has already been read.
-    pub stream: Stream,
-    /// The job's own rate limit, followed by the limits shared with other jobs.
-    pub rates: Vec<RateLimit>,
-    /// Maximum bytes of rows buffered between the reader and the link.
-    pub budget_bytes: usize,
     /// Directory to which held XA rows are spilled when they do not fit in memory.
     pub spill: SpillFolder,
     pub sources: SharedSources,
     /// This peer's relay log; `None` if the job has none.
     pub relay: Option<RelayLog>,
-    pub wall: TimestampFn,
-    pub status: watch::Sender<SourceStatus>,
 }
 
-/// Serves one subscription until it fails or `stop` is cancelled. A failure on this side is reported to the sink before the
-/// stream ends.
-///
-/// # Errors
-/// The failure that ended the subscription.
-pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowError> {
-    let (mut frames, acks) = args.stream.split();
-    frames.send(&SourceToSink::Accepted { source_uuid: None }).await?;
-    let (out, items) = channel(args.budget_bytes / 2, QUEUE_ITEMS);
-    let watches = Watches::default();
-    watches.requests.durable.send_replace(DurablePosition {
-        executed: args.progress.executed.to_string(),
-        seq: args.progress.seq.0,
-    });
-    watches.requests.next_scope.send_replace(args.progress.next_scope.clone());
-    let task = format!("{}/source", args.job.name);
-    let sending = SenderArgs {
-        task: task.clone(),
-        items,
-        heartbeat: LatestHeartbeat::new(watches.heartbeats.subscribe(), watches.prepared.subscribe()),
-        frames,
-        acks,
-        link: args.spec.link.clone(),
-        window_bytes: args.window_bytes,
-        rates: args.rates,
-        totals: watches.sent.clone(),
-        meter: Arc::clone(&watches.meter),
-        requests: watches.requests.clone(),
-    };
-    let mut sender = JoinSet::new();
-    sender.spawn(sender::run(sending, stop.clone()));
-    let publishing = publish(&watches, out.clone(), SenderWaitSeries::new(&task), &args.status);
-    let stages = SourceStages {
-        task,
-        history: SourceHistory {
-            reader: ReaderOptions::for_job(&args.cluster_id, &args.job, 0, TransactionSet::default(), DUMP_HEARTBEAT),
-            may_fail_over: args.spec.source.may_fail_over(),
-            relay: args.relay,
-        },
-        spec: args.spec,
-        sources: args.sources,
-        guard: args.guard,
-        budget_bytes: args.budget_bytes / 2,
-        spill: args.spill,
-        out: out.clone(),
-        watches: &watches,
-        copy_held: watches.requests.copy_held.subscribe(),
-        minimal: watches.requests.minimal.subscribe(),
-        next_scope: watches.requests.next_scope.subscribe(),
-        resumption: watches.requests.resumption.subscribe(),
-    };
-    let running = stages.run(args.progress);
-    tokio::select! {
-        // Poll the stop signal first. Otherwise a sender that exited because of the same stop would be reported as having ended
-        // early.
-        biased;
-        () = stop.cancelled() => Ok(()),
-        // After a schema or scope change has halted the stream, the sink may close it and subscribe again. That is not an
-        // error.
-        sent = join_next(&mut sender) => match sent {
-            _ if watches.view.borrow().is_over || stop.is_cancelled() => Ok(()),
-            sent => sent.and(Err(FlowError::Ended("the source was read"))),
-        },
-        failed = running => {
-            let Err(error) = failed;
-            // Check again, because a stop may have arrived after its `select!` branch was polled and may be the reason why the
-            // stage ended.
-            if stop.is_cancelled() {
-                return Ok(());
-            }
-            report_failure(&error, &args.wall, out, &mut sender).await;
-            Err(error)
-        }
-        never = publishing => match never {},
-    }
-}
-
-/// Sends the error to the sink after the items that are already queued, and waits for the sender to finish.
-async fn report_failure(
-    error: &FlowError,
-    wall: &TimestampFn,
-    out: ByteSender<Outgoing>,
-    sender: &mut JoinSet<Result<(), FlowError>>,
-) {
-    let last = Outgoing::Failed(error.report(wall()));
-    let bytes = last.wire_bytes();
-    let delivering = async {
-        // If the sender is gone, the sink sees the stream end without a reason.
-        let _gone = out.send(last, bytes).await;
-        drop(join_next(sender).await);
-    };
-    drop(timeout(REPORT_TIMEOUT, delivering).await);
-}
-
-/// Returns the result of the next task in a set, and propagates its panic. Waits forever if the set is empty.
-async fn join_next<T: 'static>(set: &mut JoinSet<T>) -> T {
-    match set.join_next().await {
-        Some(Ok(result)) => result,
-        Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Some(Err(_)) | None => std::future::pending().await,
-    }
-}
-
-/// The channels through which the stages share their status and the sink's requests.
-#[derive(Debug, Default)]
-struct Watches {
-    view: watch::Sender<InterleaveView>,
-    sent: watch::Sender<SentTotals>,
-    meter: Arc<SenderMeter>,
-    requests: SinkRequests,
-    heartbeats: watch::Sender<SourceHeartbeat>,
-    prepared: watch::Sender<TransactionSet>,
-    tables_read: watch::Sender<Option<DefinitionProgress>>,
-    server: watch::Sender<Option<String>>,
-}
-
-async fn publish(
-    watches: &Watches,
-    queue: ByteSender<Outgoing>,
-    mut series: SenderWaitSeries,
-    status: &watch::Sender<SourceStatus>,
-) -> Infallible {
-    let mut ticks = aligned_ticker(STATUS_INTERVAL);
-    loop {
-        ticks.tick().await;
-        let view = watches.view.borrow().clone();
-        let waits = watches.meter.read(queue.depth().bytes as u64);
-        series.update(waits);
-        status.send_replace(SourceStatus {
-            phase: view.phase,
-            read: view.read,
-            position: view.position,
-            durable: watches.requests.durable.borrow().clone(),
-            sent: *watches.sent.borrow(),
-            waits,
-            tables_read: *watches.tables_read.borrow(),
-            server: watches.server.borrow().clone(),
-        });
+impl Source for MysqlSource {
+    fn run(self: Box<Self>, job: SourceJob<'_>) -> BoxFuture<'_, Result<Infallible, FlowError>> {
+        let requests = &job.watches.requests;
+        let stages = SourceStages {
+            task: job.task,
+            history: SourceHistory {
+                reader: ReaderOptions::for_job(&self.cluster_id, &job.id, 0, TransactionSet::default(), DUMP_HEARTBEAT),
+                may_fail_over: job.spec.source.may_fail_over(),
+                relay: self.relay,
+            },
+            spec: job.spec,
+            sources: self.sources,
+            guard: self.guard,
+            budget_bytes: job.budget_bytes,
+            spill: self.spill,
+            out: job.out,
+            watches: job.watches,
+            copy_held: requests.copy_held.subscribe(),
+            minimal: requests.minimal.subscribe(),
+            next_scope: requests.next_scope.subscribe(),
+            resumption: requests.resumption.subscribe(),
+        };
+        Box::pin(stages.run(job.progress))
     }
 }
 
@@ -260,7 +118,7 @@ struct SourceStages<'a> {
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
-    watches: &'a Watches,
+    watches: &'a SourceWatches,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
     next_scope: watch::Receiver<Option<Box<JobScope>>>,
@@ -485,7 +343,7 @@ impl SourceStages<'_> {
                 // Events read before the error are still sent to the target, so the target stops right before the failed
                 // transaction.
                 drop(queue);
-                drop(timeout(REPORT_TIMEOUT, merging).await);
+                drop(timeout(DRAIN_TIMEOUT, merging).await);
                 Err(error)
             }
         }

@@ -551,7 +551,7 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::core::job::database::address;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::stream::transaction_set::PositionForm;
-use crate::flow::source::heartbeat::SourceHeartbeat;
+use crate::flow::source::channels::SourceHeartbeat;
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

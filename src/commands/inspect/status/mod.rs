@@ -28,7 +28,8 @@ use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
 use crate::core::apply::writer_limit::WriterLimit;
-use crate::core::cutover::state::{Cutover, CutoverPhase, SourceViolation};
+use crate::core::cutover::server_command::SourceViolation;
+use crate::core::cutover::state::{Cutover, CutoverPhase};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::evaluation::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
@@ -674,7 +675,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::core::health::evaluation_tests::{Fixture, NOW_MS};
+    use crate::core::health::fixtures::{Fixture, NOW_MS};
 
     fn status_of(scene: &Fixture, report: TaskReport) -> StatusView {
         let job = scene.job().with_report(&report);

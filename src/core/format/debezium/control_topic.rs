@@ -6,7 +6,8 @@ use crate::core::format::json_writer::{JsonWriter, ToJson};
 use crate::core::format::partition::partition_hash;
 use crate::core::format::record::{Record, RecordSource};
 use crate::core::format::spec::RecordSpec;
-use crate::core::format::topic::{TopicList, sanitized};
+use crate::core::format::topic::sanitized;
+use crate::core::format::topic_list::TopicList;
 use crate::core::format::transaction::TransactionEvents;
 
 /// A topic whose record key is a struct with a single string field.

@@ -15,7 +15,7 @@ use crate::core::format::json_writer::{JsonWriter, ToJson};
 use crate::core::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource};
 use crate::core::format::spec::{ContextHeaders, DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
-use crate::core::format::topic::TopicList;
+use crate::core::format::topic_list::TopicList;
 use crate::core::format::transaction::EventOrder;
 use crate::core::row::error::ValueError;
 

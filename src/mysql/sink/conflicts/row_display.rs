@@ -142,7 +142,7 @@ fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
 
     fn column(kind: ColumnKind, charset: Option<&str>) -> Column {
         Column {

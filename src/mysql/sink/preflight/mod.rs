@@ -20,6 +20,7 @@ use crate::core::job::database::DatabaseSpec;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::sql::name::TableName;
+use crate::flow::login_checks;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::TARGET_NAME;
@@ -40,7 +41,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
     let mut report = CheckReport::default();
     let findings = &mut report.findings;
     let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
-    findings.push(access::check_secret(spec, endpoint, "target"));
+    findings.push(login_checks::check_secret(spec, endpoint, "target"));
     let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
         findings.push(pair::check_endpoints(spec));
         return Ok(report);

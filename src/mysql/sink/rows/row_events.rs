@@ -637,7 +637,7 @@ fn binlog(events: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
     use crate::core::table::schema::SchemaId;
 
     const LIMITS: StatementLimits = StatementLimits { rows: 9, bytes: 1 << 20 };

@@ -623,7 +623,7 @@ fn locking(count: CheckedStatement) -> CheckedStatement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::row::fixtures::{row, table_with_key};
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     const LIMITS: StatementLimits = StatementLimits { rows: 2, bytes: 1 << 20 };

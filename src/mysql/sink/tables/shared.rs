@@ -308,7 +308,7 @@ fn fold_case(name: &TableName) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     fn table(name: &str) -> TableSchema {

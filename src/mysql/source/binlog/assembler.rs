@@ -722,8 +722,8 @@ mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
     use crate::core::row::change::Change;
+    use crate::core::row::fixtures::table_of;
     use crate::core::row::layout::Row;
-    use crate::core::row::layout::tests::table_of;
     use crate::core::stream::schema_change::DdlStep;
     use crate::core::table::schema::{ColumnKind, SchemaId};
     use crate::mysql::source::binlog::dump_feed::FeedItem;

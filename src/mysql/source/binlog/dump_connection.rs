@@ -17,7 +17,7 @@ use crate::core::job::database::DatabaseSpec;
 use crate::core::stable_hash::{hash64, uuid_of};
 use crate::core::stream::position::{DumpStart, FIRST_EVENT};
 use crate::core::stream::transaction_set::{PositionForm, SourceId, TransactionSet};
-use crate::mysql::credentials::credentials_of;
+use crate::flow::credentials::credentials_of;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::flavor::Flavor;
 use crate::mysql::login::{ClientOptions, PendingLogin, serialized};

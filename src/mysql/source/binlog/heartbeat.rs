@@ -1,7 +1,7 @@
 //! Queries a server for its executed transactions and its current time (docs/algorithms/lag.md).
 
 use crate::core::stream::transaction_set::PositionForm;
-use crate::flow::source::heartbeat::SourceHeartbeat;
+use crate::flow::source::channels::SourceHeartbeat;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;

@@ -199,8 +199,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::core::row::fixtures::table_of;
     use crate::core::row::layout::Row;
-    use crate::core::row::layout::tests::table_of;
     use crate::core::table::mapping::TableMap;
     use crate::core::table::schema::{ColumnKind, SchemaId};
     use crate::mysql::source::binlog::rows_event;

@@ -527,7 +527,7 @@ impl Scope {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::ColumnKind;
 
     fn name(table: &str) -> TableName {

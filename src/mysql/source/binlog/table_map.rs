@@ -426,7 +426,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::row::layout::tests::table_of;
+    use crate::core::row::fixtures::table_of;
     use crate::core::table::schema::SchemaId;
 
     fn scope(kinds: Vec<ColumnKind>) -> Scope {

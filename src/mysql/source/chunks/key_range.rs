@@ -229,9 +229,9 @@ fn bound(columns: &[RangeColumn<'_>], values: &[KeyValueSql], inner: &str, last:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::row::fixtures::parsed;
     use crate::core::schema::TableDefinition;
     use crate::core::sql::name::TableName;
-    use crate::core::table::schema::parsed;
 
     fn table(columns: &str) -> (TableSchema, RowKey) {
         let table = TableSchema::defined(

@@ -7,7 +7,7 @@
 //!
 //! Ranges require that both servers sort the key alike. Otherwise each side lists its keys, and the other side looks them up.
 
-pub(super) mod differences;
+pub(crate) mod differences;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

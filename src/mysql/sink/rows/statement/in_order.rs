@@ -260,8 +260,8 @@ impl TableSql {
 mod tests {
     use super::*;
     use crate::core::apply::group_tables::GroupTable;
+    use crate::core::row::fixtures::table_of;
     use crate::core::row::layout::RowLayout;
-    use crate::core::row::layout::tests::table_of;
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     /// `c0 TINYINT KEY, c1 JSON, c2 DATETIME`.
