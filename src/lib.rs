@@ -11,17 +11,11 @@ pub mod api;
 pub mod cli;
 pub mod commands;
 pub mod config;
-pub mod core;
 pub(crate) mod dtle;
-pub mod flow;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod gossip;
-pub mod kafka;
-pub mod mysql;
 mod node;
 pub mod store;
 pub mod telemetry;
-mod timer;
 pub mod transport;
-pub mod wire;

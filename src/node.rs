@@ -21,6 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, setrlimit};
+use peer_cluster::supervision::PeerStage;
+use peer_flow::login::credentials;
+use peer_flow::metrics::Metrics;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -28,15 +31,12 @@ use tracing::{info, warn};
 use crate::actors::ports::{Clock, Ports};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::cluster::Config;
-use crate::core::supervision::PeerStage;
-use crate::flow::credentials;
 use crate::gossip::keys::Departure;
 use crate::node::components::LoopGroup;
 use crate::node::flags::NodeFlags;
 use crate::node::startup::{Listeners, RunningNode};
 use crate::store::run_file::RunFile;
 use crate::telemetry::log_format::LogFormat;
-use crate::telemetry::metrics::Metrics;
 use crate::telemetry::{log, terminal};
 use crate::transport::error::own_revocation;
 

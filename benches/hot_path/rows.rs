@@ -1,13 +1,13 @@
 //! What the operations work on: transactions of updates in a table of ten columns, as items and as the packets of a binlog dump.
 
-use peer::core::row::change::Change;
-use peer::core::row::layout::{Row, RowLayout};
-use peer::core::sql::name::TableName;
-use peer::core::stream::binlog_position::BinlogPosition;
-use peer::core::stream::item::{Item, TxnPart};
-use peer::core::stream::origin::Origin;
-use peer::core::stream::transaction_set::{SourceId, TransactionId};
-use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::item::{Item, TxnPart};
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::transaction_set::{SourceId, TransactionId};
+use peer_schema::row::change::Change;
+use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 
 /// Changes in each transaction.
 pub const ROWS: u64 = 50;
@@ -144,7 +144,7 @@ pub fn first_packet() -> Vec<u8> {
     body.extend_from_slice(b"8.4.0");
     body.resize(56, 0);
     body.push(19);
-    // Bytes behind the header of each kind of event, as `peer::mysql::sink::rows::row_events` has them.
+    // Bytes behind the header of each kind of event, as `peer_mysql::sink::rows::row_events` has them.
     body.extend_from_slice(&[
         56, 13, 0, 8, 0, 0, 0, 0, 4, 0, 4, 0, 0, 0, 98, 0, 4, 26, 8, 0, 0, 0, 8, 8, 8, 2, 0, 0, 0, 10, 10, 10, 42, 42, 0, 18, 52,
         0, 10, 40,

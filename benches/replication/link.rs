@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use peer::core::ids::NodeId;
-use peer::core::link::congestion::Congestion;
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
-use peer::wire::frame::{DATA_PIECE, Frame};
-use peer::wire::message::StreamKind;
+use peer::transport::message::StreamKind;
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
+use peer_replication::wire::frame::{DATA_PIECE, Frame};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::core::health::observed_lags::ObservedLags;
-use crate::core::health::summary::JobSummary;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::Task;
-use crate::core::job::task_report::TaskBrief;
-use crate::core::member::Roster;
+use peer_cluster::health::observed_lags::ObservedLags;
+use peer_cluster::health::summary::JobSummary;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::membership::member::Roster;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::spec::Task;
+
 use crate::gossip::Departure;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;

@@ -7,21 +7,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::membership::member::require_link;
+use peer_flow::disk::error::StoreError;
+use peer_flow::join::unwrap_join;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::actors::peer_context::PeerContext;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::member::require_link;
-use crate::flow::join::unwrap_join;
 use crate::gossip::keys::{Departure, Fact};
 use crate::store::database::Store;
-use crate::store::error::StoreError;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Maximum wait for a published fact to appear in this peer's own roster entry. It normally takes milliseconds.
 const SHOWN_MAX: Duration = Duration::from_secs(2);

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peer_cluster::job_table::record::JobRecord;
+use peer_mysql::expiry::login_end_ms;
+use peer_replication::ids::NodeId;
+use peer_replication::job::database::DatabaseSpec;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::actors::handle::PeerHandle;
-use crate::core::ids::NodeId;
-use crate::core::job::database::DatabaseSpec;
-use crate::core::job::record::JobRecord;
-use crate::mysql::expiry::login_end_ms;
 
 /// Interval at which the jobs are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

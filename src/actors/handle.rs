@@ -6,6 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::token::TOKEN_PREFIX;
+use peer_cluster::alert::health::PeerHealth;
+use peer_cluster::health::evaluation::HealthContext;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::supervision::{ComponentState, Readiness};
+use peer_replication::ids::{JobInstanceId, JobName, NodeId};
 use ractor::ActorRef;
 use ractor::rpc::CallResult;
 use tokio::sync::watch;
@@ -23,13 +30,6 @@ use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::timelines::Timelines;
 use crate::actors::verify::verifications::Verifications;
-use crate::core::access::caller::Caller;
-use crate::core::access::token::TOKEN_PREFIX;
-use crate::core::alert::health::PeerHealth;
-use crate::core::health::evaluation::HealthContext;
-use crate::core::ids::{JobInstanceId, JobName, NodeId};
-use crate::core::job::record::JobRecord;
-use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Departure;
 use crate::gossip::runner::GOSSIP_COMPONENT;
 use crate::store::database::Store;

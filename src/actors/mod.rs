@@ -16,6 +16,8 @@ pub(crate) mod placement_message;
 pub(crate) mod ports;
 pub(crate) mod request_work;
 pub(crate) mod requests;
+pub mod sink;
+pub mod source;
 pub(crate) mod supervisor;
 pub(crate) mod targets;
 pub mod tasks;

@@ -6,39 +6,39 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::health::observed_lags::ObservedLags;
+use peer_cluster::membership::member::{MemberState, Roster};
+use peer_cluster::membership::seed_contacts::{SeedContacts, UnreachedSeed};
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_flow::disk::relay_log::RelayFolder;
+use peer_flow::disk::spill::SpillFolder;
+use peer_flow::sink::verify_feed::VerifyFeeds;
+use peer_mysql::sink::target_server::TargetServers;
+use peer_mysql::stages::shared_source::SharedSources;
+use peer_replication::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId};
+use peer_replication::job::spec::Task;
+use peer_replication::ownership::fence::AcquireRequest;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::ports::Clock;
+use crate::actors::sink::window_budget::WindowBudget;
 use crate::actors::tasks::link_rates::LinkRates;
 use crate::config::cluster::Config;
-use crate::core::health::observed_lags::ObservedLags;
-use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId};
-use crate::core::job::spec::Task;
-use crate::core::link::seed_contacts::{SeedContacts, UnreachedSeed};
-use crate::core::member::{MemberState, Roster};
-use crate::core::ownership::fence::AcquireRequest;
-use crate::core::ownership::first_sync::FirstSync;
-use crate::flow::sink::verify_feed::VerifyFeeds;
-use crate::flow::sink::window_budget::WindowBudget;
 use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;
-use crate::mysql::sink::target_server::TargetServers;
-use crate::mysql::stages::shared_source::SharedSources;
-use crate::store::relay_log::RelayFolder;
-use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// A sink's flow-control window (the bytes that one job may have in flight) is `limits.memory` divided by this value. The
 /// source's channels buffer an equal amount. A larger window speeds up a job on a high-latency link, but fewer jobs fit in
 /// memory.
 const WINDOW_SHARE: u64 = 8;
-/// On links with a large bandwidth-delay product, jobs may enlarge their flow-control windows (`core::link::window`). The total
+/// On links with a large bandwidth-delay product, jobs may enlarge their flow-control windows (`peer_replication::link::window`). The total
 /// growth of all windows is limited to `limits.memory` divided by this value.
 const GROWTH_SHARE: u64 = 4;
 

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
+use peer_cluster::job_table::task_report::RetryReport;
+use peer_cluster::placement::explanation::Explanation;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Epoch, JobId, JobName};
+use peer_replication::job::status::ErrorReport;
 use ractor::RpcReplyPort;
-
-use crate::core::disposition::Disposition;
-use crate::core::ids::{Epoch, JobId, JobName};
-use crate::core::job::status::ErrorReport;
-use crate::core::job::task_report::RetryReport;
-use crate::core::placement::explanation::Explanation;
-use crate::core::redactable::Redactable;
 
 pub enum PlacementMsg {
     /// Periodic timer tick, which the actor sends to itself.

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::core::stream::lag::as_ms;
-use crate::core::wall_time;
+use peer_replication::stream::lag::as_ms;
+use peer_replication::text::wall_time;
 
 /// A source of monotonic and wall-clock time. Clones measure monotonic time from the same starting point.
 #[derive(Clone)]

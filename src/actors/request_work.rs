@@ -1,11 +1,10 @@
 //! Bounds the processor time and memory that requests spend on job files and their patterns (P7).
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
-
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
 
 /// Maximum number of job files of viewers in memory; a file's compiled patterns can take over 100 MB.
 const VIEWER_FILES_MAX: usize = 2;

@@ -3,30 +3,32 @@
 //! Tasks, placement and requests pass a job's sink to this module, and need not know its kind. All other kind-specific code
 //! matches exhaustively on `SinkSpec`, so the compiler points out every place that a new kind must handle.
 
+use peer_cluster::placement::reach::ServerLogin;
+use peer_flow::error::FlowError;
+use peer_flow::sink::OwnershipStore;
+use peer_kafka;
+use peer_kafka::ownership::KafkaOwnership;
+use peer_kafka::target::KafkaTarget;
+use peer_mysql::credentials;
+use peer_mysql::error::Error;
+use peer_mysql::preflight::{self, WallClock};
+use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::sink::preflight::check_target;
+use peer_mysql::sink::target::Target;
+use peer_mysql::sink::target_server::TargetServers;
+use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::check::report::{CheckReport, CheckRequest, ConnectFailure};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobId, JobInstanceId};
+use peer_replication::job::spec::{SinkSpec, Task};
+use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::secret::secret_policy::SecretUse;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::access::secret_policy::SecretUse;
-use crate::core::apply::conflict::TargetInspection;
-use crate::core::check::report::{CheckReport, CheckRequest, ConnectFailure};
-use crate::core::disposition::Disposition;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobId, JobInstanceId};
-use crate::core::job::spec::{SinkSpec, Task};
-use crate::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
-use crate::core::placement::reach::ServerLogin;
-use crate::flow::error::FlowError;
-use crate::flow::sink::args::SinkArgs;
-use crate::flow::sink::{OwnershipStore, task as sink_task};
-use crate::kafka;
-use crate::kafka::ownership::KafkaOwnership;
-use crate::kafka::target::KafkaTarget;
-use crate::mysql::credentials;
-use crate::mysql::error::Error;
-use crate::mysql::preflight::{self, WallClock};
-use crate::mysql::sink::ownership::store::Ownership;
-use crate::mysql::sink::preflight::check_target;
-use crate::mysql::sink::target::Target;
-use crate::mysql::sink::target_server::TargetServers;
+use crate::actors::sink::args::SinkArgs;
+use crate::actors::sink::task as sink_task;
+use crate::fuzzing::answers::kafka;
 
 /// Runs a sink task, see [`sink_task::run`].
 pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: CancellationToken) -> Result<(), FlowError> {

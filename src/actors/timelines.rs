@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_cluster::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
+use peer_cluster::health::summary::JobSummary;
+use peer_cluster::health::timeline::{STEP, Timeline};
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::ids::JobId;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
-use crate::core::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
-use crate::core::health::summary::JobSummary;
-use crate::core::ids::JobId;
-use crate::core::job::record::JobRecord;
-use crate::core::job::timeline::{STEP, Timeline};
 
 /// One timeline for each job that has not been purged. Clones share the same state.
 #[derive(Clone, Default)]

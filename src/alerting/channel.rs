@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use peer_cluster::alert::notification::AlertNotification;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -12,7 +13,6 @@ use tokio::time::timeout;
 use crate::alerting::connection::DeliveryError;
 use crate::alerting::{smtp, webhook};
 use crate::config::receivers::ReceiverChannel;
-use crate::core::alert::notification::AlertNotification;
 
 /// Timeout for one delivery attempt. It also bounds how long a hanging attempt keeps another peer from taking over the delivery.
 /// The value is an estimate that allows for mail servers that delay their greeting by several seconds.

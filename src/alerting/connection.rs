@@ -6,6 +6,7 @@ use std::io;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
+use peer_flow::login::secrets::{SecretError, read_password_file};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -15,7 +16,6 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use crate::config::receivers::{ReceiverServer, ReceiverTls};
-use crate::config::secrets::{SecretError, read_password_file};
 
 /// Why a delivery failed. No variant contains a URL or response text, because either may include a credential.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Opens incidents and notifies receivers. `core::health` evaluates each job's health, and `readings` converts the result to
+//! Opens incidents and notifies receivers. `peer_cluster::health` evaluates each job's health, and `readings` converts the result to
 //! inputs for the alert rules.
 //!
 //! ```text
@@ -6,7 +6,7 @@
 //!                                      receipts in the job table ◀──────┘
 //! ```
 //!
-//! The decisions are in `core::alert`.
+//! The decisions are in `peer_cluster::alert`.
 
 mod channel;
 mod connection;

@@ -6,6 +6,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use peer_cluster::alert::evaluator::AlertEvaluator;
+use peer_cluster::alert::health::ClusterHealth;
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::job_table::register::Register;
+use peer_replication::ids::{Incarnation, NodeId};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -14,11 +19,6 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableError;
 use crate::actors::requests::health;
 use crate::alerting::readings;
-use crate::core::alert::evaluator::AlertEvaluator;
-use crate::core::alert::health::ClusterHealth;
-use crate::core::alert::incident::Incident;
-use crate::core::ids::{Incarnation, NodeId};
-use crate::core::job::register::Register;
 
 /// The bounds of the pause between two evaluations.
 const DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));

@@ -6,6 +6,15 @@
 
 use std::time::Duration;
 
+use peer_cluster::alert::delivery::{AlertEvent, DeliveryReceipt};
+use peer_cluster::alert::health::ReceiverHealth;
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::alert::notification::AlertNotification;
+use peer_cluster::alert::rule::AlertRule;
+use peer_cluster::job_table::register::Register;
+use peer_replication::backoff::Backoff;
+use peer_replication::ids::Incarnation;
+use peer_replication::text::wall_time::rfc3339;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -15,15 +24,6 @@ use crate::actors::requests::health;
 use crate::alerting::channel;
 use crate::alerting::connection::DeliveryError;
 use crate::config::receivers::ReceiverConfig;
-use crate::core::alert::delivery::{AlertEvent, DeliveryReceipt};
-use crate::core::alert::health::ReceiverHealth;
-use crate::core::alert::incident::Incident;
-use crate::core::alert::notification::AlertNotification;
-use crate::core::alert::rule::AlertRule;
-use crate::core::backoff::Backoff;
-use crate::core::ids::Incarnation;
-use crate::core::job::register::Register;
-use crate::core::wall_time::rfc3339;
 
 /// Delay after a round of notifications. It doubles with each consecutive failure.
 const DELAY: Duration = Duration::from_secs(1);

@@ -1,26 +1,27 @@
 //! Computes the inputs of the alert rules from the job table, gossip, the tokens and peer health. It does not query any database.
 
+use peer_cluster::access::token::TokenRecord;
+use peer_cluster::alert::evaluator::AlertReading::{self, Level, Present, TimeLeft, Unknown};
+use peer_cluster::alert::evaluator::AlertReadings;
+use peer_cluster::alert::health::{ClusterHealth, PeerHealth};
+use peer_cluster::alert::incident::{Incident, IncidentDismissal};
+use peer_cluster::alert::rule::AlertRule;
+use peer_cluster::alert::settings::AlertPolicy;
+use peer_cluster::alert::subject::AlertSubject;
+use peer_cluster::cutover::state::Cutover;
+use peer_cluster::health::evaluation::{ComparisonState, JobHealth, JobSituation};
+use peer_cluster::health::summary::JobSummary;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::register::Register;
+use peer_cluster::membership::member::{Member, name_of};
+use peer_replication::cutover::server_command::SourceViolation;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::ids::NodeId;
+use peer_replication::text::wall_time::parse_rfc3339;
+
 use crate::actors::binlog_watch;
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
-use crate::core::access::token::TokenRecord;
-use crate::core::alert::evaluator::AlertReading::{self, Level, Present, TimeLeft, Unknown};
-use crate::core::alert::evaluator::AlertReadings;
-use crate::core::alert::health::{ClusterHealth, PeerHealth};
-use crate::core::alert::incident::{Incident, IncidentDismissal};
-use crate::core::alert::rule::AlertRule;
-use crate::core::alert::settings::AlertPolicy;
-use crate::core::alert::subject::AlertSubject;
-use crate::core::cutover::server_command::SourceViolation;
-use crate::core::cutover::state::Cutover;
-use crate::core::error_code::ErrorCode;
-use crate::core::health::evaluation::{ComparisonState, JobHealth, JobSituation};
-use crate::core::health::summary::JobSummary;
-use crate::core::ids::NodeId;
-use crate::core::job::record::JobRecord;
-use crate::core::job::register::Register;
-use crate::core::member::{Member, name_of};
-use crate::core::wall_time::parse_rfc3339;
 
 /// The alert rules that each represent one reason why a job makes no progress.
 const STALL_RULES: [AlertRule; 6] = [
@@ -178,12 +179,12 @@ fn token_reading(token: &TokenRecord, threshold_ms: u64, now_ms: u64) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::fixtures::Fixture;
+    use peer_cluster::membership::member::MemberState;
+    use peer_replication::ids::Incarnation;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::core::health::fixtures::Fixture;
-    use crate::core::ids::Incarnation;
-    use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;
 
     #[test]

@@ -3,14 +3,14 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use data_encoding::BASE64;
+use peer_cluster::alert::notification::AlertNotification;
+use peer_schema::printable::one_line;
+use peer_schema::stable_hash::hash64;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tracing::warn;
 
 use crate::alerting::connection::{DeliveryError, ReceiverStream, connect, encrypt, secret_of};
 use crate::config::receivers::{MailConfig, ReceiverServer, ReceiverTls};
-use crate::core::alert::notification::AlertNotification;
-use crate::core::printable::one_line;
-use crate::core::stable_hash::hash64;
 
 /// The longest reply that is read: 32 lines of the 512 bytes that RFC 5321 allows.
 const REPLY_BYTES_MAX: u64 = 16 << 10;

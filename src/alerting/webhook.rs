@@ -3,6 +3,7 @@
 use std::time::Duration;
 use std::{env, io, thread};
 
+use peer_cluster::alert::notification::AlertNotification;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value;
@@ -14,7 +15,6 @@ use ureq::{Agent, Proxy, ProxyProtocol};
 
 use crate::alerting::connection::{DeliveryError, secret_of};
 use crate::config::receivers::{ReceiverServer, ReceiverTls, SECRET_PLACEHOLDER, WebhookConfig};
-use crate::core::alert::notification::AlertNotification;
 
 /// Maximum size of a response body that is parsed for an error code.
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;

@@ -18,13 +18,13 @@ use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use itertools::Itertools;
 use parking_lot::Mutex;
+use peer_cluster::access::caller::Caller;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::api::connection::{ClientKey, ClientStream, ConnectionOrigin, ListenSocket};
 use crate::api::local_callers::LocalCallers;
-use crate::core::access::caller::Caller;
 
 /// How long a local user's role is cached for a connection. It must expire, because the user may be removed from the system group
 /// that grants the role. The value is an estimate.

@@ -23,6 +23,13 @@ use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_cluster::snapshot::SNAPSHOT_BYTES_MAX;
+use peer_flow::metrics::Metrics;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -38,13 +45,6 @@ use crate::commands::cluster::snapshot::RESTORE;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::{Command, CommandResponse, CommandRunner, RequestContext, answer, caller_of_token};
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::snapshot::SNAPSHOT_BYTES_MAX;
-use crate::telemetry::metrics::Metrics;
 
 /// Maximum number of open connections. At the limit, a new connection evicts a waiting one (see `bounded_listener`). The value is
 /// an estimate that allows for a few scrapers, users and scripts.
@@ -458,8 +458,9 @@ fn is_local_name(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::text::job_pattern::JobPattern;
+
     use super::*;
-    use crate::core::job_pattern::JobPattern;
 
     const FETCH_SITE: header::HeaderName = header::HeaderName::from_static("sec-fetch-site");
 

@@ -8,12 +8,12 @@ use std::fs;
 use std::sync::Arc;
 
 use nix::unistd::{Group, Uid, User, geteuid};
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use crate::api::connection::ConnectionOrigin;
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
 
 /// Maximum number of concurrent user lookups. Each occupies a thread of the blocking pool, which is also needed to resolve
 /// database host names and to read files. The value is an estimate.

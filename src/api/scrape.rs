@@ -1,17 +1,15 @@
 //! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary.
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::health::evaluation::Attention;
+use peer_cluster::health::summary::JobPhase;
+use peer_flow::metrics::{BUILD_INFO, HEALTH_JOBS, JOB_STATE, JOB_TABLE_JOBS, JOB_VERSION, MEMBERSHIP_PEERS, ScrapeSamples};
+use peer_replication::ids::JobName;
 use strum::VariantArray;
 
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
 use crate::commands::{Command, CommandResponse, CommandRunner};
-use crate::core::access::caller::Caller;
-use crate::core::health::evaluation::Attention;
-use crate::core::health::summary::JobPhase;
-use crate::core::ids::JobName;
-use crate::telemetry::metrics::{
-    BUILD_INFO, HEALTH_JOBS, JOB_STATE, JOB_TABLE_JOBS, JOB_VERSION, MEMBERSHIP_PEERS, ScrapeSamples,
-};
 
 /// Renders the cluster metrics. The counts cover the whole cluster, and are 0 for a state that has no members.
 /// Only the jobs that `caller` may see are named.

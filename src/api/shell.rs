@@ -14,6 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_schema::printable::printable;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -27,11 +32,6 @@ use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, CommandRunner, RequestContext, ResponseText, answer, caller_of_token};
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::printable::printable;
 
 /// Ends each answer.
 pub const PROMPT: &str = "peer> ";

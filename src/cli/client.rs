@@ -13,6 +13,9 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_schema::printable::one_line;
 use tokio::time::timeout;
 
 use crate::api::http::{REASON_HEADER, SHELL_PATH, SHELL_PROTOCOL};
@@ -22,9 +25,6 @@ use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::HttpRequest;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::printable::one_line;
 
 /// Added to the peer's own timeout for a command, so that the peer's timeout error arrives before the client gives up.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(5);

@@ -3,13 +3,13 @@
 use std::any::TypeId;
 
 use clap_complete::Shell;
+use peer_replication::ids::JobName;
 
 use crate::cli::args::definition;
 use crate::cli::client::Client;
 use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
 use crate::commands::inspect::jobs::Jobs;
-use crate::core::ids::JobName;
 
 const BASH: &str = r#"
 _peer_with_jobs() {

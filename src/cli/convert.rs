@@ -9,6 +9,12 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use peer_mysql::session::Session;
+use peer_replication::job::database::{REDACTED, Secret};
+use peer_replication::job::spec::StartPoint;
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::quote;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::net::TcpStream;
 
@@ -19,13 +25,7 @@ use crate::cli::login;
 use crate::cli::runtime::command_runtime;
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
-use crate::core::job::database::{REDACTED, Secret};
-use crate::core::job::spec::StartPoint;
-use crate::core::stream::binlog_position::BinlogPosition;
-use crate::core::stream::transaction_set::TransactionSet;
 use crate::dtle::{self, ImportedJob, REVERSE_SUFFIX};
-use crate::mysql::quote;
-use crate::mysql::session::Session;
 use crate::telemetry::terminal;
 
 /// DTLE's position must stay unchanged for this long before the DTLE job counts as stopped.

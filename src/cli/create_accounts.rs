@@ -2,6 +2,19 @@
 //!
 //! Every `GRANT` statement is printed before it runs. The administrator's password goes only to the database. An existing account is never given a new password.
 
+use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
+use peer_flow::login::server_trust::ServerTrust;
+use peer_mysql::login::issued_certificate;
+use peer_mysql::session::Session;
+use peer_replication::check::grants::{AccountGrants, GrantRequirement, JobGrants};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::scope::allowed_schemas::AllowedSchemas;
+use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_schema::printable::one_line;
+use peer_schema::quote;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
@@ -11,19 +24,6 @@ use crate::cli::runtime::command_runtime;
 use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
-use crate::config::secrets::{NewPassword, SecretError, SecretStore};
-use crate::config::server_trust::ServerTrust;
-use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::database::{DatabaseSpec, Secret, TlsMode, address};
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::printable::one_line;
-use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::mysql::login::issued_certificate;
-use crate::mysql::quote;
-use crate::mysql::session::Session;
 use crate::telemetry::terminal;
 
 /// One account that is about to be created.
@@ -264,7 +264,7 @@ impl<'a> NewAccount<'a> {
     }
 }
 
-fn failed(error: crate::mysql::error::Error) -> CommandError {
+fn failed(error: peer_mysql::error::Error) -> CommandError {
     CommandError::failed(Fault {
         fix: "use an administrator who has CREATE USER and GRANT OPTION, and run the command again".into(),
         ..error.fault()

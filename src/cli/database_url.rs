@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use peer_flow::login::secrets;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::config::secrets;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::job::database::{DatabaseSpec, TlsMode};
 
 const FORM: &str = "mysql://USER@HOST[:PORT][/SCHEMA]";
 

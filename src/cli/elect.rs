@@ -8,6 +8,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 
+use peer_cluster::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
+use peer_flow::login::secrets::fingerprint;
+use peer_mysql::error::Error;
+use peer_mysql::error_fix::PRINT_FINGERPRINT;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer_replication::redactable;
+use peer_schema::printable::one_line;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,22 +24,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::cli::client::Client;
+use crate::cli::election_table;
 use crate::cli::runtime::command_runtime;
 use crate::commands::ResponseText;
 use crate::commands::cluster::elect::{Elect, check_candidate};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::config::job_endpoint::host_and_port;
-use crate::config::secrets::fingerprint;
-use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::database::{DatabaseSpec, Secret, TlsMode};
-use crate::core::printable::one_line;
-use crate::core::redactable::redactable;
-use crate::mysql::election_table;
-use crate::mysql::error::Error;
-use crate::mysql::error_fix::PRINT_FINGERPRINT;
 use crate::telemetry::terminal;
 
 /// A shell script that runs in COMMAND's process group. When it reads a line on stdin, it sends SIGTERM to the group. On EOF it

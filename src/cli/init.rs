@@ -5,15 +5,15 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
+use peer_replication::ids::JobName;
+use peer_replication::job::job_file::inline;
+use peer_replication::job::spec::{JobSpec, SinkSpec, StartPoint};
 use serde_json::{Value, json};
 
 use crate::cli::database_url::{DatabaseUrl, UrlKind};
 use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
 use crate::config::job::parse_job;
-use crate::core::ids::JobName;
-use crate::core::job::job_file::inline;
-use crate::core::job::spec::{JobSpec, SinkSpec, StartPoint};
 use crate::telemetry::terminal;
 
 const HELP: &str = "Example: peer init mysql://db1/shop mysql://db2/shop

@@ -10,20 +10,20 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use nix::unistd::{User, geteuid};
+use peer_flow::login::secrets;
+use peer_mysql::authentication::Identity;
+use peer_mysql::error::Error;
+use peer_mysql::local_server::{listens_at, local_addresses};
+use peer_mysql::login::server_certificate;
+use peer_mysql::session::Session;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
 
 use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};
 use crate::cli::option_files::{self, home};
 use crate::cli::output;
 use crate::commands::error::CommandError;
-use crate::config::secrets;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
-use crate::mysql::authentication::Identity;
-use crate::mysql::error::Error;
-use crate::mysql::local_server::{listens_at, local_addresses};
-use crate::mysql::login::server_certificate;
-use crate::mysql::session::Session;
 use crate::telemetry::terminal;
 
 const ER_ACCESS_DENIED: u16 = 1045;

@@ -1,6 +1,6 @@
 //! `peer cluster mirror`: keeps the job table of a standby cluster current (docs/operations/snapshots.md#standby-clusters).
 //!
-//! It takes snapshots of one cluster and hands them to the other. `core::mirror` decides what becomes of each job.
+//! It takes snapshots of one cluster and hands them to the other. `peer_cluster::mirror` decides what becomes of each job.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -10,6 +10,7 @@ mod copy;
 mod create_accounts;
 mod database_url;
 pub(crate) mod elect;
+pub mod election_table;
 mod init;
 pub mod input;
 mod keygen;

@@ -7,12 +7,12 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use peer_cluster::health::summary::JobPhase;
+use peer_replication::job::status::TableProgress;
+use peer_schema::printable::shortened;
 
 use crate::commands::inspect::status::{CopyView, StatusView};
 use crate::commands::text;
-use crate::core::health::summary::JobPhase;
-use crate::core::job::status::TableProgress;
-use crate::core::printable::shortened;
 use crate::telemetry::terminal;
 
 /// Maximum number of table bars shown at once; more would not fit on a screen.
@@ -210,8 +210,9 @@ fn copied(copy: &CopyView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::health::summary::Desired;
+
     use super::*;
-    use crate::core::health::summary::Desired;
 
     fn copying() -> StatusView {
         let table = |name: &str, rows| TableProgress {

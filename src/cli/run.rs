@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::FromArgMatches;
+use peer_replication::diagnostic::redactable::Audience;
 
 use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
@@ -24,7 +25,6 @@ use crate::commands::job::grants::{JobOrText, PrintGrants};
 use crate::commands::syntax::{CommandSyntax, StatusArgs};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, ResponseText, help};
-use crate::core::redactable::Audience;
 use crate::node::{self, Mode};
 use crate::telemetry::terminal;
 

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peer_flow::login::secrets::{ListedSecret, fingerprint, read_ca};
+use peer_flow::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
+use peer_mysql::login::{issued_certificate, server_certificate};
 
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::config::job_endpoint::host_and_port;
-use crate::config::secrets::{ListedSecret, fingerprint, read_ca};
-use crate::config::server_trust::{ServerTrust, SocketLogin, TrustedCa};
-use crate::mysql::login::{issued_certificate, server_certificate};
 use crate::telemetry::terminal;
 
 #[derive(Clone, Debug, Args)]

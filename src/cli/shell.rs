@@ -7,6 +7,8 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,8 +22,6 @@ use crate::cli::client::Client;
 use crate::cli::connection::Duplex;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 use crate::telemetry::terminal;
 
 /// Timeout for an answer. It exceeds the shell's own limits: 10 s, or 35 s for commands that check databases.

@@ -7,6 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use serde::Serialize;
 
 use crate::cli::client::Client;
@@ -15,8 +17,6 @@ use crate::commands::ResponseText;
 use crate::commands::cluster::snapshot::{SaveSnapshot, SnapshotAction, SnapshotCommand, SnapshotResponse};
 use crate::commands::error::CommandError;
 use crate::commands::text::{write_field, write_names};
-use crate::core::job::record::JobRecord;
-use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use crate::telemetry::terminal;
 
 /// Minimum interval between snapshots, because the timestamps in the file names of `peer cluster snapshot agent` have a

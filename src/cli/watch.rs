@@ -6,6 +6,11 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use peer_cluster::health::summary::JobPhase;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::JobName;
+use peer_replication::redactable;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -17,11 +22,6 @@ use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job::submit::{SubmitResult, SubmitView};
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::health::summary::JobPhase;
-use crate::core::ids::JobName;
-use crate::core::redactable::redactable;
 use crate::telemetry::terminal;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -214,9 +214,10 @@ fn success_message(view: &StatusView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::health::summary::Desired;
+
     use super::*;
     use crate::commands::inspect::status::headline::tests::error;
-    use crate::core::health::summary::Desired;
 
     fn submitted() -> SubmitView {
         SubmitView {

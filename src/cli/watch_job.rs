@@ -9,6 +9,8 @@ use std::fmt::Write;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use peer_replication::ids::JobName;
+use peer_replication::job::status::TableProgress;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -18,8 +20,6 @@ use crate::commands::error::CommandError;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::text::{UNKNOWN, WIDTH_DEFAULT, bytes, count, duration_ms, rate, table, wrapped};
 use crate::commands::time_format::span;
-use crate::core::ids::JobName;
-use crate::core::job::status::TableProgress;
 use crate::telemetry::terminal::{self, LiveScreen};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -140,8 +140,9 @@ fn speed(view: &StatusView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::health::summary::{Desired, JobPhase};
+
     use super::*;
-    use crate::core::health::summary::{Desired, JobPhase};
 
     fn view(rows: u64) -> StatusView {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);

@@ -3,14 +3,15 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use peer_cluster::cutover::state::{CutoverPhase, switch_refused};
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+
 use crate::cli::client::Client;
 use crate::cli::poll::poll;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::commands::job::switch::{Switch, SwitchView};
-use crate::core::cutover::state::{CutoverPhase, switch_refused};
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
 use crate::telemetry::terminal;
 
 /// Polling interval. It is short, because whoever redirects the applications is waiting for this output.

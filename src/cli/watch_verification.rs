@@ -6,6 +6,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::verify::report::Repair;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -13,9 +16,6 @@ use crate::cli::poll::{poll, until_interrupted};
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::verify::Verify;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::verify::report::Repair;
 use crate::telemetry::terminal;
 
 const POLL: Duration = Duration::from_millis(300);

@@ -5,6 +5,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use peer_replication::check::finding::Finding;
+use peer_replication::check::report::{CheckLine, Checks, Side};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::text::label::{LABEL_FORM, Label};
+use peer_replication::text::size::parse_time;
+use peer_schema::sql::name::TableName;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -12,15 +21,6 @@ use tokio_util::sync::CancellationToken;
 use crate::actors::request_work;
 use crate::commands::error::CommandError;
 use crate::config::job::parse_converted_job;
-use crate::core::check::finding::Finding;
-use crate::core::check::report::{CheckLine, Checks, Side};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::spec::JobSpec;
-use crate::core::label::{LABEL_FORM, Label};
-use crate::core::size::parse_time;
-use crate::core::sql::name::TableName;
 use crate::dtle;
 
 /// Maximum size of a job's text. A guess: 256 KiB fits about 5,000 tables, and the job table keeps the text in memory.

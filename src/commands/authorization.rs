@@ -3,13 +3,14 @@
 //! This module checks the caller's role and job patterns. Whether the caller may use the databases in a job file is checked by
 //! `known_databases`, because that check needs the job table.
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_cluster::access::token::TokenRefusal;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::access::token::TokenRefusal;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
 
 /// The side effects of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,8 +170,9 @@ pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::text::job_pattern::JobPattern;
+
     use super::*;
-    use crate::core::job_pattern::JobPattern;
 
     fn refusal(access: Access<'_>, caller: &Caller) -> String {
         access.check(caller).expect_err("is refused").to_string()

@@ -4,15 +4,16 @@
 //! code. The JSON is `{"error":{"code","what","found","expected","fix","faults":[…]}}` everywhere. Codes PEER1051–1069 belong to
 //! the listeners and the command line.
 
+use peer_cluster::job_table::operations::OperationError;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::diagnostic::redactable::{Audience, rendered};
+use peer_replication::ids::JobName;
+use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::job_table::writer::JobTableError;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::JobName;
-use crate::core::job::operations::OperationError;
-use crate::core::nearest_name::nearest;
-use crate::core::redactable::{Audience, redactable, rendered};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommandErrorKind {

@@ -7,6 +7,7 @@
 use std::fmt::{self, Display};
 
 use axum::http::Method;
+use peer_replication::serialization::object_entries::read_entries;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::de::{Deserializer, Error, IntoDeserializer, Visitor};
 use serde_json::{Map, Value};
@@ -15,7 +16,6 @@ use url::form_urlencoded;
 use crate::commands::PeerCommand;
 use crate::commands::arguments::{JobText, job_name, peer_name};
 use crate::commands::error::CommandError;
-use crate::core::object_entries::read_entries;
 
 /// The HTTP method and path of a command. By default it takes no query and no body.
 ///

@@ -4,6 +4,12 @@
 
 use std::sync::Arc;
 
+use peer_cluster::cutover::state::{Cutover, CutoverPhase, switch_refused};
+use peer_cluster::health::summary::Desired;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::membership::member::require_link;
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -11,12 +17,6 @@ use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::ResponseText;
 use crate::commands::error::{CommandError, table_error};
 use crate::commands::target::TargetView;
-use crate::core::cutover::state::{Cutover, CutoverPhase, switch_refused};
-use crate::core::health::summary::Desired;
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::Task;
-use crate::core::member::require_link;
 
 /// Finds a job that is not purged.
 ///

@@ -1,22 +1,23 @@
 //! Completes a submitted job with information that its text lacks. Redacted passwords are restored. For a DTLE job, this module
 //! also pins the servers' certificates, and marks the tables that are shared with other jobs.
 
+use peer_cluster::access::role::Role;
+use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::overlap::{self, JobTableInfo};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
+use peer_replication::job::job_file::JobFile;
+use peer_replication::job::spec::{ExistingTable, JobSpec, SinkSpec, Task};
+use peer_replication::scope::pattern::TablePattern;
+use peer_replication::scope::selection::{choose_one, rules_of};
+
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::server_certificate;
 use crate::actors::requests::job_overlap::{share_target, writers_of_cluster};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::error::CommandError;
-use crate::core::access::role::Role;
-use crate::core::check::finding::{Check, Finding};
-use crate::core::check::overlap::{self, JobTableInfo};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
-use crate::core::job::job_file::JobFile;
-use crate::core::job::spec::{ExistingTable, JobSpec, SinkSpec, Task};
-use crate::core::scope::pattern::TablePattern;
-use crate::core::scope::selection::{choose_one, rules_of};
 
 /// Replaces redacted passwords by those of the existing job.
 ///

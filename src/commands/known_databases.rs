@@ -7,9 +7,23 @@
 //! guesses at high speed.
 //!
 //! The target tables are restricted too. The job may write to a table only if all of its rows belong to jobs that the caller has
-//! access to (`core::access::row_ownership`).
+//! access to (`peer_cluster::access::row_ownership`).
 
 use std::iter;
+
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_cluster::access::row_ownership::ExistingRows;
+use peer_replication::check::grants::literal_prefix;
+use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::{DatabaseSpec, Secret};
+use peer_replication::job::spec::{ExistingTable, JobSpec, SinkSpec};
+use peer_replication::scope::pattern::NamePattern;
+use peer_replication::scope::rule::TableRule;
+use peer_replication::scope::selection::rules_of;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::{share_target, writers_of_cluster, writers_of_target};
@@ -18,19 +32,6 @@ use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_import::{self, jobs_of};
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::access::row_ownership::ExistingRows;
-use crate::core::check::grants::literal_prefix;
-use crate::core::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::database::{DatabaseSpec, Secret};
-use crate::core::job::spec::{ExistingTable, JobSpec, SinkSpec};
-use crate::core::scope::pattern::NamePattern;
-use crate::core::scope::rule::TableRule;
-use crate::core::scope::selection::rules_of;
 
 /// Parses and completes the jobs in `text`, and checks that the caller may use them and their databases.
 /// `is_change` is true if the job will be run rather than only inspected.

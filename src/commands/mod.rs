@@ -28,6 +28,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Subcommand;
+use peer_cluster::access::audit::AuditEntry;
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_cluster::access::token::TokenRefusal;
+use peer_cluster::supervision::Readiness;
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::diagnostic::redactable::{Audience, rendered};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -38,13 +45,6 @@ use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, bad_token};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::core::access::audit::AuditEntry;
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::access::token::TokenRefusal;
-use crate::core::fault::Faults;
-use crate::core::redactable::{Audience, rendered};
-use crate::core::supervision::Readiness;
 
 /// Maximum wait for an answer. A peer needs at most 5 s, so only a stuck peer reaches this limit.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,15 +1,15 @@
 //! Where the tasks of a job run or would run, and why: a part of the answers of `status` and `plan`.
 //!
-//! This module only renders the verdicts of `core::placement`.
+//! This module only renders the verdicts of `peer_cluster::placement`.
 
+use peer_cluster::membership::member::{Member, name_of};
+use peer_cluster::placement::ranking::{Outcome, PeerVerdict, Ranking};
+use peer_cluster::placement::summary::{JobRankings, VerdictTotals, explain_choice};
+use peer_replication::ids::NodeId;
+use peer_replication::job::spec::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::text::{UNKNOWN, or_unknown, table, write_wrapped};
-use crate::core::ids::NodeId;
-use crate::core::job::spec::Task;
-use crate::core::member::{Member, name_of};
-use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
-use crate::core::placement::summary::{JobRankings, VerdictTotals, explain_choice};
 
 /// The placement verdict of one peer for one task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 //! Most commands are one word. Rare ones stand under a noun (`node drain`), and `status` selects a command by its arguments.
 
 use clap::{Args, Subcommand};
+use peer_replication::ids::JobName;
 
 use crate::commands::Command;
 use crate::commands::access::audit::Audit;
@@ -15,7 +16,6 @@ use crate::commands::cluster::log::LogLevel;
 use crate::commands::cluster::snapshot::SnapshotCommand;
 use crate::commands::inspect::overview::Overview;
 use crate::commands::inspect::status::Status;
-use crate::core::ids::JobName;
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum CommandSyntax {

@@ -3,16 +3,16 @@
 //!
 //! The steps are in `actors::requests::target_commands`, and each command's file defines their order.
 
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::{JobSpec, SinkSpec};
+use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::requests::target_commands::TargetCommandError;
 use crate::commands::error::{CommandError, CommandErrorKind, table_error};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{JobSpec, SinkSpec};
-use crate::core::redactable::redactable;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetView {
@@ -105,13 +105,14 @@ pub(super) fn target_error(
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::fixtures::spec;
+
     use super::*;
-    use crate::core::job::fixtures::spec;
 
     #[test]
     fn unreachable_target_error_explains_next_step() {
         let sink = spec("orders").sink.kind;
-        let unreachable = crate::mysql::error::Error::Unreachable {
+        let unreachable = peer_mysql::error::Error::Unreachable {
             address: "db:3306".into(),
             reason: "no route".into(),
         };

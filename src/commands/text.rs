@@ -7,9 +7,8 @@ use std::fmt::Write;
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-
-use crate::core::job::task_report::TaskReport;
-use crate::core::member::{Member, with_names};
+use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::membership::member::{Member, with_names};
 
 /// Default output width, which fits every terminal.
 pub(crate) const WIDTH_DEFAULT: u16 = 80;

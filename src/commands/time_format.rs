@@ -3,8 +3,9 @@
 //! Records and reports carry wall time as RFC 3339 text. A peer and its operator may be in different time zones, so a time
 //! includes its zone and how long ago it was.
 
+use peer_replication::text::wall_time::parse_rfc3339;
+
 use crate::commands::text::UNKNOWN;
-use crate::core::wall_time::parse_rfc3339;
 
 /// Formats a time to the minute, with the date if it differs from that of `now`: `07:22 UTC`, `2026-12-22 07:22 UTC`. Both
 /// arguments are RFC 3339 UTC.

@@ -7,6 +7,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use peer_cluster::access::role::Role;
+use peer_flow::login::secrets::SecretStore;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::text::label::{LABEL_FORM, is_label};
+use peer_replication::text::size::format_size;
+
 use crate::config::access::{AccessConfig, SOCKET_NAME};
 use crate::config::cluster_rules as rules;
 use crate::config::document::{Section, parse};
@@ -14,12 +21,6 @@ use crate::config::fault_list::{CLUSTER, FaultList, Located};
 use crate::config::flags::{Override, Overrides};
 use crate::config::link_limits::LinkLimits;
 use crate::config::receivers::{ReceiverConfig, receivers};
-use crate::config::secrets::SecretStore;
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::label::{LABEL_FORM, is_label};
-use crate::core::size::format_size;
 
 /// Bounds of `limits.memory`. The minimum fits one data frame (16 MiB), and the maximum catches a mistyped unit.
 const MEMORY_BYTES: (u64, u64) = (16 << 20, 1 << 40);

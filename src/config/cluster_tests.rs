@@ -1,9 +1,9 @@
 //! Tests of valid and invalid cluster files, flags and environment variables.
 
-use super::*;
+use peer_replication::diagnostic::error_code::ErrorCode;
 
+use super::*;
 use crate::config::fault_list::tests::lines;
-use crate::core::error_code::ErrorCode;
 
 const SHIPPED: &str = include_str!("../../cluster.toml");
 
@@ -104,7 +104,7 @@ fn capped_link_requires_rate() {
     let config = of("link_rate = \"20 MB/s\"\ncongestion = \"capped\"").unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(
         config.links.to("anywhere").congestion,
-        crate::core::link::congestion::Congestion::Capped(20_000_000)
+        peer_replication::link::congestion::Congestion::Capped(20_000_000)
     );
     let faults = of("congestion = \"capped\"").expect_err("which rate?");
     assert!(faults.to_string().contains("`capped` without a link_rate"), "{faults}");

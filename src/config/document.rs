@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peer_replication::text::size::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
 use toml::de::{DeTable, DeValue};
 
 use crate::config::fault_list::{Codes, FaultList, Located, Node};
-use crate::core::size::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
 
 /// Parses TOML text. Syntax errors are recorded as faults, and the part that could be parsed is still returned.
 pub(crate) fn parse<'a>(text: &'a str, codes: Codes) -> (DeTable<'a>, FaultList) {

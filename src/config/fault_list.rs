@@ -5,13 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 use tokio_util::sync::CancellationToken;
 use toml::de::DeValue;
-
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::nearest_name::nearest;
-use crate::core::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codes {

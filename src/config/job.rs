@@ -6,6 +6,19 @@
 
 use std::collections::BTreeMap;
 
+use peer_cluster::placement::reach;
+use peer_replication::apply::conflict::{OnConflict, RowCheck};
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::{DatabaseSpec, address as address_text};
+use peer_replication::job::pair;
+use peer_replication::job::spec::{
+    ApplySpec, Compression, ConnectionLimit, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec,
+    SourceSpec, StartPoint, ThreadLimit,
+};
+use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_replication::scope::selection::SYSTEM_SCHEMAS;
+use peer_replication::text::size::{RATE_FORM, TIME_FORM, parse_rate, parse_time_ms};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::document::{Section, parse};
@@ -14,19 +27,6 @@ use crate::config::identifier::check_identifier;
 use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
 use crate::config::job_placement::{constraints, preferences};
 use crate::config::{job_ddl, job_kafka, job_policy, job_tables, job_verify};
-use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::fault::Faults;
-use crate::core::ids::JobName;
-use crate::core::job::database::{DatabaseSpec, address as address_text};
-use crate::core::job::pair;
-use crate::core::job::spec::{
-    ApplySpec, Compression, ConnectionLimit, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec,
-    SourceSpec, StartPoint, ThreadLimit,
-};
-use crate::core::placement::reach;
-use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::scope::selection::SYSTEM_SCHEMAS;
-use crate::core::size::{RATE_FORM, TIME_FORM, parse_rate, parse_time_ms};
 
 /// Maximum size of a job.toml, which bounds memory use. A guess: no handwritten job is larger.
 const TEXT_BYTES_MAX: usize = 256 << 10;

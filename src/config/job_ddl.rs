@@ -4,12 +4,12 @@
 //! Schema changes can also be skipped by listing them in `[filter] skip`.
 
 use itertools::Itertools;
+use peer_replication::ddl::policy::{DdlAction, DdlPolicy};
+use peer_replication::stream::schema_change::DdlKind;
 use strum::VariantArray;
 
 use crate::config::document::{Section, lookup_choice};
 use crate::config::fault_list::{FaultList, Located};
-use crate::core::ddl::policy::{DdlAction, DdlPolicy};
-use crate::core::stream::schema_change::DdlKind;
 
 const ACTIONS: [(&str, DdlAction); 3] = [
     ("apply", DdlAction::Apply),
@@ -77,9 +77,10 @@ fn refuse_skip(found: &Located<String>, faults: &mut FaultList) {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::ddl::policy::DdlAction;
+    use peer_replication::stream::schema_change::DdlKind;
+
     use crate::config::job::parse_job;
-    use crate::core::ddl::policy::DdlAction;
-    use crate::core::stream::schema_change::DdlKind;
 
     const JOB: &str = "name = \"n\"\n[source]\nhost = \"s\"\nuser = \"u\"\n[sink]\nhost = \"t\"\nuser = \"u\"\n";
 

@@ -2,16 +2,16 @@
 //!
 //! Called by `config::job`. Passwords are read here and never printed.
 
+use peer_flow::login::secrets;
+use peer_replication::job::database::{DatabaseSpec, GROUP_PREFIX, Secret, TlsMode};
+use peer_replication::job::spec::StartPoint;
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::text::wall_time;
 use toml::de::DeValue;
 
 use crate::config::document::{Section, lookup_choice};
 use crate::config::fault_list::FaultList;
-use crate::config::secrets;
-use crate::core::job::database::{DatabaseSpec, GROUP_PREFIX, Secret, TlsMode};
-use crate::core::job::spec::StartPoint;
-use crate::core::stream::binlog_position::BinlogPosition;
-use crate::core::stream::transaction_set::TransactionSet;
-use crate::core::wall_time;
 
 /// Keys that both kinds of endpoint share.
 pub(crate) const ENDPOINT_KEYS: [&str; 12] = [

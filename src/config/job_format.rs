@@ -1,17 +1,18 @@
 //! The keys of `[sink]` that say how rows become Kafka records (docs/reference/kafka-formats.md).
 //!
-//! Called for a sink of the kind `kafka`. Whether tables have the named columns is checked by `core::format::encoder`.
+//! Called for a sink of the kind `kafka`. Whether tables have the named columns is checked by `peer_kafka::format::encoder`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::config::document::Section;
-use crate::config::fault_list::FaultList;
-use crate::core::format::spec::{
+use peer_replication::job::kafka::spec::{
     BinaryMode, CanalSpec, ColumnLists, ContextHeaders, DebeziumSpec, DebeziumVersion, DecimalMode, EnumMode, MaxwellSpec,
     NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ZeroDates,
 };
-use crate::core::format::topic::{TopicTemplate, is_topic_name};
+use peer_replication::job::kafka::topic::{TopicTemplate, is_topic_name};
+
+use crate::config::document::Section;
+use crate::config::fault_list::FaultList;
 
 /// The keys of `[sink]` that `record_spec` reads.
 pub(crate) const KEYS: [&str; 10] = [

@@ -2,15 +2,18 @@
 //!
 //! Called by `config::job`. What the records look like is read by `config::job_format`.
 
+use peer_replication::job::database::{DatabaseSpec, TlsMode};
+use peer_replication::job::kafka::kafka_sink::{
+    KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings,
+};
+use peer_replication::job::spec::{SinkSpec, SinkTaskSpec};
+use peer_replication::text::size::{TIME_FORM, parse_time_ms};
+
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
 use crate::config::job_endpoint::{CA_EXAMPLE, PEM_BEGIN, address_list, ca_fix, named_secret, password};
 use crate::config::job_format::{self, record_spec};
 use crate::config::job_placement::{constraints, preferences};
-use crate::core::job::database::{DatabaseSpec, TlsMode};
-use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
-use crate::core::job::spec::{SinkSpec, SinkTaskSpec};
-use crate::core::size::{TIME_FORM, parse_time_ms};
 
 const KEYS: [&str; 17] = [
     "kind",

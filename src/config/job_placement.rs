@@ -1,14 +1,14 @@
 //! Placement rules: `[[constraint]]`, `[[affinity]]` and `[[spread]]` at one level of job.toml.
 //!
 //! Called by `config::job` for the job, its source and its sink. It accepts Nomad's short forms (`version = ">= 1"`) as well as
-//! `operator` and `value`. `core::placement::constraint` defines what the tests mean.
+//! `operator` and `value`. `peer_cluster::placement::constraint` defines what the tests mean.
 
+use peer_cluster::placement::constraint::{CONSTRAINTS_MAX, check, check_affinity, check_name};
+use peer_replication::job::spec::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
 use toml::de::DeValue;
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
-use crate::core::job::spec::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
-use crate::core::placement::constraint::{CONSTRAINTS_MAX, check, check_affinity, check_name};
 
 /// Operators that have a short form, in which the operator is the key and its operand is the value: `version = ">= 1"`.
 const SHORT_FORMS: [&str; 10] = [
@@ -89,7 +89,7 @@ fn keys(more: &[&'static str]) -> Vec<&'static str> {
         .collect()
 }
 
-fn note(block: &Section<'_, '_>, found: Vec<crate::core::fault::Fault>, faults: &mut FaultList) {
+fn note(block: &Section<'_, '_>, found: Vec<peer_replication::diagnostic::fault::Fault>, faults: &mut FaultList) {
     let (key, at) = block.location();
     for fault in found {
         faults.add_external(at.unwrap_or_default(), &key, fault);

@@ -1,8 +1,9 @@
 //! Tests of the valid and invalid forms of constraints, affinities and spreads.
 
+use peer_replication::job::spec::JobSpec;
+
 use crate::config::fault_list::tests::lines;
 use crate::config::job::parse_job;
-use crate::core::job::spec::JobSpec;
 
 const JOB: &str = r#"
 name = "orders"

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use peer_cluster::job_table::failure::MOVES_MAX;
+use peer_replication::job::job_file::format_ms;
+use peer_replication::job::policy::{ReschedulePolicy, RestartPolicy};
+use peer_replication::text::size::format_time;
+
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
-use crate::core::job::failure::MOVES_MAX;
-use crate::core::job::job_file::format_ms;
-use crate::core::job::policy::{ReschedulePolicy, RestartPolicy};
-use crate::core::size::format_time;
 
 /// Maximum `restart.attempts`. Each attempt is kept in memory until its interval has passed. A guess.
 const ATTEMPTS_MAX: u64 = 1000;
@@ -121,9 +122,10 @@ pub(super) fn ms_or(found: Option<&Located<Duration>>, default: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::job::policy::{ReschedulePolicy, RestartPolicy};
+    use peer_replication::job::spec::JobSpec;
+
     use crate::config::job::parse_job;
-    use crate::core::job::policy::{ReschedulePolicy, RestartPolicy};
-    use crate::core::job::spec::JobSpec;
 
     const SMALL: &str = "name = \"orders\"\n[source]\nhost = \"a\"\nuser = \"u\"\n[[tables]]\nschema = \"s\"\ntable = \"t\"\n\
                          [sink]\nhost = \"b\"\nuser = \"u\"\n";

@@ -1,14 +1,15 @@
 //! Parses an argument of `peer set`, such as `link.rate=10 MB/s`, into a typed setting with the same bounds as in job.toml.
 //!
-//! Called by the command layer. `core::job::operations::set` then changes the spec.
+//! Called by the command layer. `peer_cluster::job_table::operations::set` then changes the spec.
+
+use peer_replication::apply::conflict::{OnConflict, RowCheck};
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::job::setting::Setting;
+use peer_replication::text::size::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
 
 use crate::config::document::lookup_choice;
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, CONNECTIONS, GROUP_BYTES, GROUP_TRANSACTIONS};
-use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::fault::Faults;
-use crate::core::job::setting::Setting;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
 
 /// The keys that `peer set` accepts, spelled as in job.toml.
 const KEYS: [&str; 8] = [
@@ -113,8 +114,9 @@ fn refuse(faults: &mut FaultList, key: &str, found: &str, expected: &str, fix: &
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::apply::conflict::RowCheck;
+
     use super::*;
-    use crate::core::apply::conflict::RowCheck;
 
     fn words(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()

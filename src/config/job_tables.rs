@@ -6,21 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
+use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::scope::rule::TableRule;
+use peer_replication::scope::selection::{NAME_PATTERNS_MAX, Selection, too_many_patterns};
+use peer_replication::stream::schema_change::DdlKind;
+use peer_schema::filter::parse::parse;
+use peer_schema::filter::row_filter::FILTER_BYTES_MAX;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::mapping::RowKind;
 use strum::VariantArray;
 
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
 use crate::config::identifier::check_identifier;
 use crate::config::job_transforms::transforms;
-use crate::core::filter::parse::parse;
-use crate::core::filter::row_filter::FILTER_BYTES_MAX;
-use crate::core::scope::pattern::{NamePattern, Renaming, TablePattern};
-use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::rule::TableRule;
-use crate::core::scope::selection::{NAME_PATTERNS_MAX, Selection, too_many_patterns};
-use crate::core::sql::name::TableName;
-use crate::core::stream::schema_change::DdlKind;
-use crate::core::table::mapping::RowKind;
 
 /// Reads which tables the job replicates. The default is every table of the source.
 pub(crate) fn table_selection(

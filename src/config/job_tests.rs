@@ -1,13 +1,14 @@
 //! Tests of valid and invalid job files.
 
+use peer_replication::apply::conflict::{OnConflict, RowCheck};
+use peer_replication::ddl::policy::DdlAction;
+use peer_replication::job::database::{Secret, TlsMode};
+use peer_replication::job::job_file::JobFile;
+use peer_replication::job::spec::{ExistingTable, StartPoint};
+use peer_replication::stream::schema_change::DdlKind;
+
 use super::*;
 use crate::config::fault_list::tests::lines;
-use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::ddl::policy::DdlAction;
-use crate::core::job::database::{Secret, TlsMode};
-use crate::core::job::job_file::JobFile;
-use crate::core::job::spec::{ExistingTable, StartPoint};
-use crate::core::stream::schema_change::DdlKind;
 
 const SMALL: &str = r#"
 name = "orders"

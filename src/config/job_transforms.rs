@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use peer_flow::login::secrets::{NAME_FORM, is_name};
+use peer_schema::table::transform::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
+
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
 use crate::config::identifier::check_identifier;
-use crate::config::secrets::{NAME_FORM, is_name};
-use crate::core::table::transform::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
 
 const ADD_EXAMPLE: &str = "add = { shard = { from = \"schema\", origin = true } }";
 const MASK_EXAMPLE: &str = "mask = { email = { hash = { secret = \"pii\" } }, phone = { keep_last = 4 } }";

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
+use peer_replication::verify::continuous::ContinuousSpec;
+
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
 use crate::config::job_policy::ms_or;
-use crate::core::verify::continuous::ContinuousSpec;
 
 /// Bounds of `verify.rate`, in rows per second. The maximum keeps continuous verification a light background load. A manual
 /// `peer verify` has no such limit.

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use peer_replication::link::congestion::Congestion;
+use peer_replication::text::label::{LABEL_FORM, is_label};
+use peer_replication::text::size::{RATE_FORM, parse_rate};
+
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
-use crate::core::label::{LABEL_FORM, is_label};
-use crate::core::link::congestion::Congestion;
-use crate::core::size::{RATE_FORM, parse_rate};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkLimit {

@@ -20,5 +20,3 @@ mod job_transforms;
 mod job_verify;
 pub(crate) mod link_limits;
 pub(crate) mod receivers;
-pub(crate) mod secrets;
-pub(crate) mod server_trust;

@@ -7,16 +7,16 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use peer_cluster::alert::delivery::AlertFilter;
+use peer_cluster::alert::notification::{NOTIFICATION_FIELDS, fill_template};
+use peer_cluster::alert::rule::AlertRule;
+use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::label::{LABEL_FORM, is_label};
+use peer_replication::text::size::{TIME_FORM, parse_time_ms};
 use url::{Position, Url};
 
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
-use crate::core::alert::delivery::AlertFilter;
-use crate::core::alert::notification::{NOTIFICATION_FIELDS, fill_template};
-use crate::core::alert::rule::AlertRule;
-use crate::core::job_pattern::JobPattern;
-use crate::core::label::{LABEL_FORM, is_label};
-use crate::core::size::{TIME_FORM, parse_time_ms};
 
 /// The placeholder for the content of `secret_file` in a URL, a header or a body.
 pub(crate) const SECRET_PLACEHOLDER: &str = "{{secret}}";

@@ -1,13 +1,13 @@
 //! A Nomad job as a tree in which each value records its line number. The typed getters track which keys have been read.
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::job::database::REDACTED;
+use peer_replication::serialization::object_entries::read_entries;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::database::REDACTED;
-use crate::core::nearest_name::nearest;
-use crate::core::object_entries::read_entries;
 use crate::dtle::conversion::Conversion;
 
 /// Maximum nesting depth. DTLE's deepest option is at level 11.

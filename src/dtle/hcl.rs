@@ -4,9 +4,9 @@ use hcl_edit::Span;
 use hcl_edit::expr::{Expression, ObjectKey};
 use hcl_edit::structure::{Block, Structure};
 use hcl_edit::template::Element;
+use peer_replication::diagnostic::fault::Fault;
 use serde_json::Value;
 
-use crate::core::fault::Fault;
 use crate::dtle::document::{DocumentNode, LineIndex, NodeContent, syntax_fault};
 
 /// Keys whose name in JSON is not simply their name in camel case.

@@ -16,13 +16,13 @@ mod two_way;
 
 use std::sync::LazyLock;
 
+use peer_replication::check::finding::Finding;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::job::spec::{JobSpec, StartPoint};
 use regex::Regex;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::job::parse_converted_job;
-use crate::core::check::finding::Finding;
-use crate::core::fault::{Fault, Faults};
-use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::{DocumentNode, Fields};
 pub(crate) use crate::dtle::placement::side_of;

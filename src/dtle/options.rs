@@ -3,11 +3,11 @@
 
 use std::mem::swap;
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::job_file::start_value;
+use peer_replication::job::spec::StartPoint;
 use serde_json::json;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::job::job_file::start_value;
-use crate::core::job::spec::StartPoint;
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::Fields;
 use crate::dtle::placement::DtleTasks;

@@ -1,10 +1,10 @@
 //! Converts Nomad's part of a job: groups and tasks, constraints, affinities, spreads, and the policies for failures.
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::job_file::{JobFile, format_ms};
+use peer_replication::job::spec::{Affinity, Constraint, Task};
 use serde_json::{Map, Value, json};
 
-use crate::core::error_code::ErrorCode;
-use crate::core::job::job_file::{JobFile, format_ms};
-use crate::core::job::spec::{Affinity, Constraint, Task};
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::{AtLine, DocumentNode, Fields};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peer_replication::diagnostic::error_code::ErrorCode;
 use serde_json::json;
 
-use crate::core::error_code::ErrorCode;
 use crate::dtle::conversion::Conversion;
 use crate::dtle::document::Fields;
 

@@ -1,12 +1,13 @@
 //! Tests of both DTLE dialects in both syntaxes, and of the messages about unsupported options.
 
+use peer_replication::apply::conflict::OnConflict;
+use peer_replication::job::job_file::JobFile;
+use peer_replication::job::pair;
+use peer_replication::scope::selection::choose_one;
+use peer_schema::sql::name::TableName;
+
 use super::*;
 use crate::config::job::parse_job;
-use crate::core::apply::conflict::OnConflict;
-use crate::core::job::job_file::JobFile;
-use crate::core::job::pair;
-use crate::core::scope::selection::choose_one;
-use crate::core::sql::name::TableName;
 
 /// The dialect of DTLE 4.22.11 and later. `OPTIONS` is at line 7.
 const NEWER: &str = r#"job "Orders" {

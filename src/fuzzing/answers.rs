@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use peer_kafka::client::fuzz_entry::decode_responses;
+use peer_kafka::state::meta::MetaContent;
+use peer_mysql::session::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::config::job::parse_job;
-use crate::core::kafka::meta::MetaContent;
-use crate::kafka::client::fuzz_entry::decode_responses;
-use crate::mysql::session::Session;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     tokio::runtime::Builder::new_current_thread()

@@ -1,19 +1,19 @@
 //! Fuzz targets for the binary log decoders and the wire protocol between peers.
 
 use bytes::Bytes;
+use peer_mysql::source::binlog::fuzz_entry::changes_in;
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::wire::batch::decode_batch;
+use peer_replication::wire::frame::Frame;
+use peer_schema::json::tree::{JsonTree, normal_form};
+use peer_schema::json::{diff, text};
+use peer_schema::row::key::key_of;
+use peer_schema::row::layout::RowLayout;
+use peer_schema::row::value::Value;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
 
-use crate::core::json::tree::{JsonTree, normal_form};
-use crate::core::json::{diff, text};
-use crate::core::row::key::key_of;
-use crate::core::row::layout::RowLayout;
-use crate::core::row::value::Value;
-use crate::core::sql::name::TableName;
-use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::table::schema::{Column, ColumnKind, TableSchema};
-use crate::mysql::source::binlog::fuzz_entry::changes_in;
-use crate::wire::batch::decode_batch;
-use crate::wire::frame::Frame;
-use crate::wire::message::{
+use crate::transport::message::{
     GossipPacket, Hello, HelloResponse, Message, Request, Response, SinkToSource, SourceToSink, Subscribe, TableSync,
 };
 

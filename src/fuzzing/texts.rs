@@ -1,28 +1,29 @@
 //! Fuzz targets for statements, table definitions, job files and the tables that peers merge.
 
+use peer_cluster::access::provenance::Provenance;
+use peer_cluster::access::revocation::RevocationList;
+use peer_cluster::access::token::TokenTable;
+use peer_cluster::job_table::merge::{effective, merge};
+use peer_cluster::job_table::operations::{self, Actor};
+use peer_cluster::job_table::record::HoldKind;
+use peer_cluster::record_admission::admit;
+use peer_replication::check::grants::JobGrants;
+use peer_replication::ddl::scope::ReplicatedNames;
+use peer_replication::ddl::statement;
+use peer_replication::text::label::Label;
+use peer_schema::definition::change::TableChange;
+use peer_schema::definition::collation::SqlCollation;
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::safety::{Circumstances, row_risk, unportable_columns};
+use peer_schema::definition::server::ServerVersion;
+use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::translate::for_target;
+use peer_schema::definition::{StatementContext, TableDefinition};
+use peer_schema::filter::parse;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+
 use crate::config::job::parse_job;
-use crate::core::access::provenance::Provenance;
-use crate::core::access::revocation::RevocationList;
-use crate::core::access::token::TokenTable;
-use crate::core::check::grants::JobGrants;
-use crate::core::ddl::scope::ReplicatedNames;
-use crate::core::ddl::statement;
-use crate::core::filter::parse;
-use crate::core::job::merge::{effective, merge};
-use crate::core::job::operations::{self, Actor};
-use crate::core::job::record::HoldKind;
-use crate::core::label::Label;
-use crate::core::record_admission::admit;
-use crate::core::schema::change::TableChange;
-use crate::core::schema::collation::SqlCollation;
-use crate::core::schema::intent::ChangeIntent;
-use crate::core::schema::safety::{Circumstances, row_risk, unportable_columns};
-use crate::core::schema::server::ServerVersion;
-use crate::core::schema::session::DdlSession;
-use crate::core::schema::translate::for_target;
-use crate::core::schema::{StatementContext, TableDefinition};
-use crate::core::sql::name::TableName;
-use crate::core::table::schema::TableSchema;
 
 /// Parses the input as a statement and as a row filter, with varying SQL modes and character sets, because these change how
 /// quotes and escapes are parsed.

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
 use thiserror::Error;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 use crate::transport::error::TransportError;
 
 #[derive(Debug, Error)]

@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::membership::member::TaskCounts;
+use peer_replication::ids::{Generation, JobName, NodeId};
+use peer_replication::job::spec::Task;
+use peer_replication::secret::secret_inventory::SecretInventory;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::core::ids::{Generation, JobName, NodeId};
-use crate::core::job::spec::Task;
-use crate::core::job::task_report::TaskBrief;
-use crate::core::member::TaskCounts;
-use crate::core::secret_inventory::SecretInventory;
 use crate::gossip::error::GossipError;
 
 /// Maximum size of one value. In tests, a 64 KiB value blocked gossip permanently. This limit is an eighth of that size, which
@@ -113,7 +113,7 @@ pub enum Fact {
     Capacity(u32),
     Draining(bool),
     Leaving(Departure),
-    /// Addresses of the databases that the peer reached recently. `core::placement::reach` limits their number.
+    /// Addresses of the databases that the peer reached recently. `peer_cluster::placement::reach` limits their number.
     Reach(BTreeSet<String>),
     /// The live peers with which the peer has no working connection.
     Unreachable(BTreeSet<NodeId>),
@@ -330,8 +330,9 @@ fn counts_of(value: &str) -> TaskCounts {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::ids::Epoch;
+
     use super::*;
-    use crate::core::ids::Epoch;
 
     fn profile() -> Profile {
         Profile {

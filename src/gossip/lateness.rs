@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
+use peer_flow::timer::ticker;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::timer::ticker;
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// Minimum delay for a tick to count as late. It is below the 2 s delay at which a peer postpones nominations

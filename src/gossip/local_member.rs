@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_replication::ids::Generation;
 use tokio::sync::Notify;
 
-use crate::core::ids::Generation;
 use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, Fact, Profile};
 

@@ -2,7 +2,7 @@
 //!
 //! `node` starts it on the endpoint, and `actors::incoming` passes it gossip streams. Actors read the roster, facts, heartbeats
 //! and lateness. One task owns the library and restarts it when it panics or ends. Seeds are contacted indefinitely, and silent
-//! peers occasionally, so that partitions heal. `core::ownership::nomination` decides who runs a job.
+//! peers occasionally, so that partitions heal. `peer_cluster::ownership::nomination` decides who runs a job.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use peer_cluster::membership::member::Member;
+use peer_replication::ids::{Generation, JobName, NodeId};
+use peer_replication::job::spec::Task;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::core::ids::{Generation, JobName, NodeId};
-use crate::core::job::spec::Task;
-use crate::core::member::Member;
 use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers};
 use crate::gossip::lateness::{self, LateTicks};

@@ -10,20 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
+use peer_cluster::membership::member::Member;
+use peer_cluster::membership::silence::LinkSilence;
+use peer_flow::metrics::COMPONENT_FAILURES;
+use peer_flow::timer::ticker;
+use peer_replication::backoff::Backoff;
+use peer_replication::ids::NodeId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::backoff::Backoff;
-use crate::core::ids::NodeId;
-use crate::core::link::silence::LinkSilence;
-use crate::core::member::Member;
 use crate::gossip::keys::Fact;
 use crate::gossip::local_member::{LocalFacts, MembershipConfig};
 use crate::gossip::socket::GossipTransport;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
-use crate::telemetry::metrics::COMPONENT_FAILURES;
-use crate::timer::ticker;
 use crate::transport::endpoint::Endpoint;
 
 /// The name of gossip in `/v1/ready` and in metrics.

@@ -16,17 +16,17 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use peer_replication::ids::NodeId;
 use rand::seq::IteratorRandom;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::core::ids::NodeId;
 use crate::transport::accept::IncomingStream;
 use crate::transport::endpoint::Endpoint;
+use crate::transport::message::{GossipPacket, StreamKind};
 use crate::transport::stream::{FrameReceiver, Stream};
-use crate::wire::message::{GossipPacket, StreamKind};
 
 /// Maximum number of packets queued for one stream: two rounds of three packets. Older gossip is of little use.
 const OUTBOUND_PACKETS_MAX: usize = 6;

@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::ownership::nomination::PROTECTION;
+use peer_flow::timer::ticker;
+use peer_replication::ids::NodeId;
+use peer_schema::stable_hash::hash64;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::ids::NodeId;
-use crate::core::ownership::first_sync::FirstSync;
-use crate::core::ownership::nomination::PROTECTION;
-use crate::core::stable_hash::hash64;
 use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
 use crate::gossip::table_sync::{self, SharedJobTable};
 use crate::gossip::view::PeerFacts;
-use crate::timer::ticker;
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
 
@@ -244,8 +244,9 @@ impl Rounds {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::membership::member::MemberState;
+
     use super::*;
-    use crate::core::member::MemberState;
 
     fn peer(id: &str, root: &str, state: MemberState) -> PeerFacts {
         PeerFacts {

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
+use peer_replication::ids::{JobName, NodeId};
 use tokio::time::timeout;
 
-use crate::core::ids::{JobName, NodeId};
 use crate::gossip::error::GossipError;
 use crate::transport::accept::IncomingStream;
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
+use crate::transport::message::{StreamKind, TableSync};
 use crate::transport::stream::Stream;
-use crate::wire::message::{StreamKind, TableSync};
 
 /// Maximum size of one record. Submitting a larger one fails, and a larger one from another peer is skipped and reported.
 pub const RECORD_BYTES_MAX: usize = 256 * 1024;
@@ -42,7 +42,7 @@ const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Timeout for one message, including the time that the other peer spends merging.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < crate::wire::frame::DATA_BYTES_MAX);
+const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < peer_replication::wire::frame::DATA_BYTES_MAX);
 
 /// The interface that the table exchange needs from the job table.
 pub trait SharedJobTable: Send + Sync {

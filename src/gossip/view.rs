@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::core::ids::{Generation, NodeId};
-use crate::core::member::{Member, MemberState};
+use peer_cluster::membership::member::{Member, MemberState};
+use peer_replication::ids::{Generation, NodeId};
+
 use crate::gossip::keys::{self, Departure, ForgottenPeers, PublishedFacts, TaskFact};
 use crate::transport::links::Destination;
 

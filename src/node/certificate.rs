@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::alert::health::PeerHealth;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config::cluster::Config;
-use crate::core::alert::health::PeerHealth;
 use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 

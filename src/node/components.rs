@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use peer_cluster::ownership::first_sync::FirstSync;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -13,7 +14,6 @@ use crate::actors::{binlog_watch, cutover, expiry_watch};
 use crate::alerting::monitor;
 use crate::alerting::notifier::AlertNotifier;
 use crate::config::cluster::Config;
-use crate::core::ownership::first_sync::FirstSync;
 use crate::gossip::table_exchange;
 use crate::node::{certificate, joining, key_file};
 use crate::transport::https::HttpsCertificate;

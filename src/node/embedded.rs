@@ -4,6 +4,17 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::supervision::PeerStage;
+use peer_flow::login::credentials;
+use peer_flow::login::secrets::KnownPassword;
+use peer_mysql::verify::comparison::await_applied;
+use peer_replication::check::report::Checks;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{Incarnation, JobId};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::verify::report::{VerifyReport, VerifyRequest};
 use tempfile::TempDir;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,18 +27,7 @@ use crate::commands::job::holds::Stop;
 use crate::commands::{self, Command, CommandResponse, RequestContext};
 use crate::config::cluster::parse_cluster;
 use crate::config::flags::Overrides;
-use crate::config::secrets::KnownPassword;
-use crate::core::access::caller::Caller;
-use crate::core::check::report::Checks;
-use crate::core::fault::Fault;
-use crate::core::ids::{Incarnation, JobId};
-use crate::core::job::spec::JobSpec;
-use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
-use crate::core::supervision::PeerStage;
-use crate::core::verify::report::{VerifyReport, VerifyRequest};
-use crate::flow::credentials;
 use crate::gossip::keys::Departure;
-use crate::mysql::verify::comparison::await_applied;
 use crate::node::startup::RunningNode;
 use crate::node::{Mode, disable_core_dumps, ports};
 use crate::telemetry::log;

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use peer_cluster::membership::path::LinkPath;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{error, info, warn};
 
 use crate::actors::peer_context::PeerContext;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::link::path::LinkPath;
 use crate::transport::error::TransportError;
+use crate::transport::message::{Request, Response, StreamKind};
 use crate::transport::stream::Stream;
-use crate::wire::message::{Request, Response, StreamKind};
 
 /// How long `join` waits for a seed to respond. After that, it reports ready anyway.
 const WAIT_MAX: Duration = Duration::from_secs(10);

@@ -6,12 +6,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use nix::unistd::Group;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
 use tokio::net::UnixListener;
 use tracing::warn;
 
 use crate::config::cluster::Config;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
 
 /// A private directory in which the socket is created, so that no client can connect before the socket's owner and mode are set.
 const DRAFT_FOLDER: &str = ".socket";

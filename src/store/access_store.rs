@@ -5,14 +5,14 @@
 //! in three lists: successful commands, refused or failed commands, and requests from other peers. A caller therefore cannot
 //! evict the record of successful commands by sending requests that are refused.
 
+use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED};
+use peer_cluster::access::revocation::RevocationList;
+use peer_cluster::access::token::TokenTable;
+use peer_flow::disk::error::StoreError;
+use peer_replication::ids::NodeId;
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED};
-use crate::core::access::revocation::RevocationList;
-use crate::core::access::token::TokenTable;
-use crate::core::ids::NodeId;
 use crate::store::Store;
-use crate::store::error::StoreError;
 
 /// Maps a peer's list and an entry number to the audit entry, as JSON.
 const AUDIT: TableDefinition<'static, (&str, u64), &[u8]> = TableDefinition::new("audit");

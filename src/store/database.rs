@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::{fs, io};
 
+use peer_flow::disk::error::StoreError;
+use peer_flow::disk::files::{create_dir, failed, sync_folder};
+use peer_replication::ids::{ClusterId, Generation, NodeId};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
-use crate::core::ids::{ClusterId, Generation, NodeId};
-use crate::store::error::StoreError;
-use crate::store::files::{create_dir, failed, sync_folder};
 use crate::store::identity::{self, NUMBERS, TEXTS};
 
 pub const FILE_NAME: &str = "peer.redb";

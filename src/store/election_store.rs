@@ -1,11 +1,11 @@
 //! This peer's votes in elections. A vote counts only once it is on disk. Votes are never deleted, because fencing tokens would
 //! then repeat.
 
+use peer_cluster::election::paxos::{PaxosAcceptor, Proposal};
+use peer_flow::disk::error::StoreError;
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition};
 
-use crate::core::election::paxos::{PaxosAcceptor, Proposal};
 use crate::store::Store;
-use crate::store::error::StoreError;
 
 /// Maps an election's name to this peer's voting state, as JSON.
 const ELECTIONS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("elections");

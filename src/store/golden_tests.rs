@@ -1,8 +1,9 @@
 //! The job table and the store as version 0.1.0 wrote them. The golden files never change (docs/reference/stability.md).
 
-use crate::core::ids::NodeId;
-use crate::core::job::merge::{hash, table_hash};
-use crate::core::job::record::JobRecord;
+use peer_cluster::job_table::merge::{hash, table_hash};
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::ids::NodeId;
+
 use crate::store::Store;
 use crate::store::access_store::AccessStore;
 use crate::store::database::FILE_NAME;

@@ -2,9 +2,8 @@
 //!
 //! Used by `database` inside its transactions. A peer that loses its store restarts with a new identity.
 
+use peer_replication::ids::{ClusterId, Generation, NodeId};
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
-
-use crate::core::ids::{ClusterId, Generation, NodeId};
 
 /// Numeric values: `format_version`, `generation`, and `draining` (0 or 1).
 pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");

@@ -4,13 +4,13 @@
 //! unchanged and reported. It blocks neither startup nor the other jobs, and the job is recovered from another peer's copy of the
 //! table. This module does not merge records.
 
+use peer_flow::disk::error::StoreError;
+use peer_replication::ids::JobName;
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::core::ids::JobName;
 use crate::store::Store;
-use crate::store::error::StoreError;
 
 /// Maps a job's name to its record, as JSON.
 const JOBS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("jobs");

@@ -3,16 +3,11 @@
 pub(crate) mod access_store;
 pub mod database;
 pub(crate) mod election_store;
-pub(crate) mod error;
-pub mod files;
 #[cfg(test)]
 mod golden_tests;
 pub(crate) mod identity;
 pub(crate) mod job_store;
-pub mod relay_log;
 pub(crate) mod run_file;
-pub mod spill;
-pub(crate) mod spill_map;
 
 pub use database::Store;
 pub use job_store::{LoadedJobs, Quarantined};

@@ -9,10 +9,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use peer_flow::disk::error::StoreError;
+use peer_flow::disk::files::{failed, sync_folder};
 use serde::{Deserialize, Serialize};
-
-use crate::store::error::StoreError;
-use crate::store::files::{failed, sync_folder};
 
 pub(crate) const RUN_FILE_NAME: &str = "run.json";
 

@@ -92,7 +92,8 @@ pub(crate) fn flush() {
 /// Suppresses the `debug` and `trace` events of dependencies regardless of the filter, because they contain packets and gossiped
 /// values.
 fn is_allowed(event: &Metadata<'_>) -> bool {
-    *event.level() <= Level::INFO || event.target().starts_with("peer::")
+    let is_own = event.target().starts_with("peer::") || event.target().starts_with("peer_");
+    is_own || *event.level() <= Level::INFO
 }
 
 fn parse(text: &str) -> Result<EnvFilter, LogError> {

@@ -3,5 +3,4 @@
 pub(crate) mod log;
 pub(crate) mod log_format;
 mod log_output;
-pub mod metrics;
 pub(crate) mod terminal;

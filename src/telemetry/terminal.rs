@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process;
 
-use crate::core::printable::printable;
+use peer_schema::printable::printable;
 
 const EXIT_FAILED: i32 = 1;
 /// The exit status that a shell reports for a process killed by a broken pipe: 128 + SIGPIPE.

@@ -10,6 +10,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::ids::NodeId;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -17,16 +19,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::ids::NodeId;
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, LocalIdentity, priority, validate};
 use crate::transport::links::{LinkOrigin, Links};
+use crate::transport::message::{Hello, HelloResponse, StreamKind};
 use crate::transport::stream::Stream;
 use crate::transport::tcp::is_accepted_tunnel;
 use crate::transport::tls::peer_of;
-use crate::wire::message::{Hello, HelloResponse, StreamKind};
 
 /// Maximum accepted streams waiting in the queue. Large enough for every peer of a large cluster to open a stream at the same
 /// time.

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
-use crate::core::access::revocation::RevocationList;
-use crate::core::ids::NodeId;
-use crate::core::link::congestion::Congestion;
+use peer_cluster::access::revocation::RevocationList;
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
+
 use crate::transport::key::ClusterKey;
-use crate::wire::message;
+use crate::transport::message;
 
 /// Default of `limits.memory`.
 const MEMORY_BYTES: u64 = 64 << 20;

@@ -11,27 +11,27 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::select_ok;
 use parking_lot::Mutex;
+use peer_cluster::membership::path::LinkPath;
+use peer_flow::login::verifier::SERVER_NAME;
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
 use quinn::{Connection, VarInt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::core::ids::NodeId;
-use crate::core::link::congestion::Congestion;
-use crate::core::link::path::LinkPath;
 use crate::transport::accept::{Acceptor, AcceptorHandle, IncomingStream, WAITING_MAX};
 use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::hello::{LocalIdentity, greet};
 use crate::transport::key::{ClusterKey, KeyError};
 use crate::transport::links::{Destination, Links};
+use crate::transport::message::{Request, Response, StreamKind};
 use crate::transport::quic;
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tcp::{RoutingSocket, TunnelDialer, TunnelListener};
-use crate::transport::verifier::SERVER_NAME;
-use crate::wire::message::{Request, Response, StreamKind};
 
 /// Overall timeout for opening a stream. It is shorter than any timeout in the layers above.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);

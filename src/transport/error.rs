@@ -6,14 +6,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use peer_flow::error::FlowError;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::wire::error::WireError;
 use thiserror::Error;
 
-use crate::core::disposition::Disposition;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::flow::error::FlowError;
 use crate::transport::key::KeyError;
-use crate::wire::error::WireError;
 
 /// QUIC application code with which the connection of a revoked peer is closed.
 pub(super) const CLOSED_AS_REVOKED: quinn::VarInt = quinn::VarInt::from_u32(1);

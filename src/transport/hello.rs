@@ -6,15 +6,15 @@
 
 use std::net::SocketAddr;
 
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::ids::NodeId;
 use quinn::Connection;
 
-use crate::core::error_code::ErrorCode;
-use crate::core::ids::NodeId;
 use crate::transport::error::TransportError;
+use crate::transport::message::{Hello, HelloResponse, StreamKind};
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
-use crate::wire::message::{Hello, HelloResponse, StreamKind};
 
 /// This peer's identity and settings for the hello exchange.
 #[derive(Clone, Debug)]

@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -16,7 +17,6 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::transport::key::{ClusterKey, KeyError};
-use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
 
 /// ALPN protocol of the listeners.
 const PROTOCOL: &[u8] = b"http/1.1";
@@ -204,12 +204,12 @@ fn verifier(proof: &Proof) -> Arc<CertificateVerifier> {
 
 #[cfg(test)]
 mod tests {
+    use peer_schema::stable_hash::hex256;
     use rustls::Error;
     use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
     use rustls_pki_types::{ServerName, UnixTime};
 
     use super::*;
-    use crate::core::stable_hash::hex256;
 
     fn verify(shown: &CertifiedKey, name: &str, proof: &Proof) -> Result<ServerCertVerified, Error> {
         let verifier = verifier(proof);

@@ -15,6 +15,10 @@ use std::sync::Arc;
 use std::{fmt, fs};
 
 use data_encoding::BASE64;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{ClusterId, NodeId};
+use peer_schema::stable_hash::hex256;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
@@ -23,11 +27,6 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 use tracing::warn;
-
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{ClusterId, NodeId};
-use crate::core::stable_hash::hex256;
 
 /// Mode of the key file: only its owner reads it.
 const FILE_MODE: u32 = 0o600;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use peer_replication::link::congestion::Congestion;
 use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-use crate::core::link::congestion::Congestion;
 use crate::transport::adaptive_window::AdaptiveWindow;
 use crate::transport::rate_cap::RateCap;
 

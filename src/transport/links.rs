@@ -10,10 +10,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
+use peer_replication::ids::NodeId;
 use quinn::Connection;
 use tokio_util::sync::DropGuard;
-
-use crate::core::ids::NodeId;
 
 /// Where to open a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]

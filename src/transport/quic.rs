@@ -3,13 +3,15 @@
 //! `endpoint` passes in its configuration and gets one quinn endpoint for both directions. The windows are fractions of
 //! `limits.memory`, and bound the memory that a slow peer can tie up. They are only upper bounds. The amount actually in flight
 //! adapts to the link's rate and delay. It is limited by `send_window` on the sending side and, for a job's stream, by the sink's
-//! credit (`flow::sink::receiver`).
+//! credit (`actors::sink::receiver`).
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ConnectionId, ConnectionIdGenerator, IdleTimeout, Runtime, TokioRuntime, TransportConfig, VarInt};
@@ -18,8 +20,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 use tracing::info;
 
-use crate::core::ids::NodeId;
-use crate::core::link::congestion::Congestion;
 use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::key::{ClusterKey, KeyError};

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use peer_cluster::access::provenance::Introducer;
+use peer_cluster::access::revocation::RevocationList;
+use peer_replication::ids::NodeId;
+use peer_replication::text::label::Label;
 use quinn::{Connection, ConnectionError};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::access::provenance::Introducer;
-use crate::core::access::revocation::RevocationList;
-use crate::core::ids::NodeId;
-use crate::core::label::Label;
 use crate::transport::error::{CLOSED_AS_REINSTATED, CLOSED_AS_REVOKED, TransportError};
 use crate::transport::key::{node_id_in, peer_name_in};
 use crate::transport::tls::{chain_of, peer_of};

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use peer_replication::link::congestion::Congestion;
+use peer_replication::link::window::send_window;
 use quinn::Connection;
 use quinn::congestion::Controller;
 
-use crate::core::link::congestion::Congestion;
-use crate::core::link::window::send_window;
 use crate::transport::link_control::LinkControl;
 
 /// Minimum send window in bytes, enough for two batches while the congestion window is still small.

@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use peer_cluster::access::provenance::Introducer;
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
+use peer_replication::wire::error::WireError;
+use peer_replication::wire::frame::{Frame, HEADER_BYTES, Header};
 use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::time::timeout;
 
-use crate::core::access::provenance::Introducer;
-use crate::core::ids::NodeId;
-use crate::core::link::congestion::Congestion;
 use crate::transport::error::TransportError;
+use crate::transport::message::Message;
 use crate::transport::revocation::introducer_of;
 use crate::transport::send_window::SendWindow;
-use crate::wire::error::WireError;
-use crate::wire::frame::{Frame, HEADER_BYTES, Header};
-use crate::wire::message::Message;
 
 /// How long `finish` waits for the other side to receive everything. It equals the timeout for opening a stream.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);

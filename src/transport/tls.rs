@@ -7,6 +7,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_replication::ids::NodeId;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
@@ -15,10 +17,8 @@ use rustls::version::TLS13;
 use rustls::{DistinguishedName, RootCertStore, SignatureScheme};
 use rustls_pki_types::CertificateDer;
 
-use crate::core::ids::NodeId;
 use crate::transport::error::TransportError;
 use crate::transport::key::{ClusterKey, KeyError, Leaf, node_id_in};
-use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
 
 /// ALPN protocol name. Clients of any other protocol are rejected during the handshake.
 const PROTOCOL: &[u8] = b"peer/1";

@@ -1,7 +1,7 @@
 //! A restart that is announced moves nothing: the sinks of the peer wait for it, and it goes on with them when it is back.
 //!
 //! The fence counts: one more epoch, won by the same peer, means that nobody else owned the sink in between. That the
-//! wait ends after 90 s is a test of `core::ownership::nomination`.
+//! wait ends after 90 s is a test of `peer_cluster::ownership::nomination`.
 
 use crate::support;
 

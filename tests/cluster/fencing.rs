@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use peer::core::apply::group::Group;
-use peer::core::disposition::Disposition;
-use peer::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
-use peer::flow::sink::{OwnershipStore, Sink};
-use peer::mysql::error::Error;
-use peer::mysql::sink::ownership::store::Ownership;
-use peer::mysql::sink::target::Target;
+use peer_flow::sink::{OwnershipStore, Sink};
+use peer_mysql::error::Error;
+use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::sink::target::Target;
+use peer_replication::apply::group::Group;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
 use support::accounts;
 use support::servers::servers;
 use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, update};
@@ -403,7 +403,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
     let fixture = TargetFixture::new("foreign").await;
     fixture.started("a").await.release().await.expect("released");
     let mut other_cluster = fixture.request("b");
-    other_cluster.cluster_id = peer::core::ids::ClusterId("d".repeat(64));
+    other_cluster.cluster_id = peer_replication::ids::ClusterId("d".repeat(64));
     let mut other_instance = fixture.request("b");
     other_instance.instance = JobInstanceId("2".repeat(32));
     for request in [other_cluster, other_instance] {
@@ -523,7 +523,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
     );
     for (incarnation, cluster) in [(1, "c"), (3, "d"), (5, "c"), (7, "c")] {
         let mut request = asked(incarnation);
-        request.cluster_id = peer::core::ids::ClusterId(cluster.repeat(64));
+        request.cluster_id = peer_replication::ids::ClusterId(cluster.repeat(64));
         Target::acquire(&unshared(&fixture.sink), request)
             .await
             .expect("acquired")
@@ -550,13 +550,13 @@ async fn missing_create_privilege_is_a_fatal_error() {
         .await;
     let mut sink = fixture.sink.clone();
     sink.endpoint.user.clone_from(&user);
-    sink.endpoint.tls = peer::core::job::database::TlsMode::Required;
+    sink.endpoint.tls = peer_replication::job::database::TlsMode::Required;
     sink.endpoint.tls_certificate = Some(servers().target.certificate());
-    sink.endpoint.password = peer::core::job::database::Secret::Text("pw".into());
+    sink.endpoint.password = peer_replication::job::database::Secret::Text("pw".into());
     let error = Target::acquire(&unshared(&sink), fixture.request("a"))
         .await
         .expect_err("refused");
-    sink.endpoint.password = peer::core::job::database::Secret::Text("other".into());
+    sink.endpoint.password = peer_replication::job::database::Secret::Text("other".into());
     let wrong = Target::acquire(&unshared(&sink), fixture.request("a"))
         .await
         .expect_err("refused");
@@ -624,7 +624,7 @@ async fn adoption_keeps_progress_and_fences_the_old_owner() {
         .await
         .expect("applied");
     let mut ours = fixture.request("b");
-    ours.cluster_id = peer::core::ids::ClusterId("d".repeat(64));
+    ours.cluster_id = peer_replication::ids::ClusterId("d".repeat(64));
     ours.instance = JobInstanceId("2".repeat(32));
     let foreign = Ownership::new(&fixture.sink)
         .fence_out(&ours)

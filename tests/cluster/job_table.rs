@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use gossip_node::{Network, Node};
-use peer::core::ids::{Incarnation, JobName};
-use peer::core::job::merge::{hash, merge, table_hash};
-use peer::core::job::record::JobRecord;
-use peer::core::ownership::first_sync::FirstSync;
 use peer::gossip::table_exchange;
 use peer::gossip::table_sync::{BadRecord, RECORD_BYTES_MAX, SharedJobTable, compare, push};
+use peer_cluster::job_table::merge::{hash, merge, table_hash};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_replication::ids::{Incarnation, JobName};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -179,7 +179,7 @@ async fn returning_peer_exchanges_missed_records() {
     network.put(&members[2].node, 1);
     members[0].table.submit("theirs", "while away");
     members[2].table.submit("own", "while away");
-    let is_dead = |roster: &[peer::core::member::Member]| roster.iter().filter(|peer| peer.is_live()).count() == 1;
+    let is_dead = |roster: &[peer_cluster::membership::member::Member]| roster.iter().filter(|peer| peer.is_live()).count() == 1;
     members[2].node.until("both others dead", SOON, is_dead).await;
     assert_eq!(members[2].table.len(), 1);
     network.put(&members[2].node, 0);

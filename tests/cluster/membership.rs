@@ -1,7 +1,5 @@
 //! Gossip over real endpoints: who is there, who is gone, and what the others know.
 
-use crate::support::gossip_node;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,14 +8,16 @@ use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatId, Serializable};
 use gossip_node::{Network, Node};
-use peer::core::ids::{Epoch, Generation, JobName};
-use peer::core::job::spec::Task;
-use peer::core::job::task_report::TaskBrief;
-use peer::core::member::{Member, MemberState, TaskCounts};
 use peer::gossip::keys::{Profile, TASK_BYTES_MAX, VALUE_BYTES_MAX};
 use peer::gossip::membership::GOSSIP_INTERVAL;
 use peer::gossip::{Departure, Fact, GossipError, Membership, MembershipConfig, TaskFact};
-use peer::wire::message::{GossipPacket, StreamKind};
+use peer::transport::message::{GossipPacket, StreamKind};
+use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::membership::member::{Member, MemberState, TaskCounts};
+use peer_replication::ids::{Epoch, Generation, JobName};
+use peer_replication::job::spec::Task;
+
+use crate::support::gossip_node;
 
 const SOON: Duration = Duration::from_secs(10);
 

@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use peer::core::member::{Member, MemberState};
+use peer_cluster::membership::member::{Member, MemberState};
 
 use crate::support::gossip_node::Network;
 

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use peer::core::job::record::JobRecord;
-use peer::core::stable_hash::hex256;
+use peer_cluster::job_table::record::JobRecord;
+use peer_schema::stable_hash::hex256;
 use serde_json::{Value, json};
 
 use crate::support::accounts::PASSWORD;

@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use peer::core::ids::{Generation, JobName, NodeId};
 use peer::store::database::FILE_NAME;
-use peer::store::error::StoreError;
 use peer::store::{RunFile, Store};
+use peer_flow::disk::error::StoreError;
+use peer_replication::ids::{Generation, JobName, NodeId};
 use serde_json::{Value, json};
 
 fn node() -> NodeId {

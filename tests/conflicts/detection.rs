@@ -1,22 +1,22 @@
 //! Rows of the target that do not fit, at the target's own seam: found, decided, recorded, once (docs/algorithms/fenced-commit.md#counts).
 
-use crate::support;
-
-use peer::core::apply::conflict::{Conflict, ConflictList, ConflictPolicy, OnConflict, RowCheck};
-use peer::core::apply::group::Group;
-use peer::core::ids::Seq;
-use peer::core::job::skip::{Skip, Skips};
-use peer::core::row::change::Change;
-use peer::core::stream::item::Chunk;
-use peer::core::table::schema::{SchemaId, TableSchema};
-use peer::flow::sink::Sink;
-use peer::mysql::error::Error;
-use peer::mysql::session::Session;
-use peer::mysql::sink::ownership::conflict_store;
-use peer::mysql::sink::ownership::meta::Meta;
-use peer::mysql::sink::target::Target;
+use peer_flow::sink::Sink;
+use peer_mysql::error::Error;
+use peer_mysql::session::Session;
+use peer_mysql::sink::ownership::conflict_store;
+use peer_mysql::sink::ownership::meta::Meta;
+use peer_mysql::sink::target::Target;
+use peer_replication::apply::conflict::{Conflict, ConflictList, ConflictPolicy, OnConflict, RowCheck};
+use peer_replication::apply::group::Group;
+use peer_replication::ids::Seq;
+use peer_replication::job::skip::{Skip, Skips};
+use peer_replication::stream::item::Chunk;
+use peer_schema::row::change::Change;
+use peer_schema::table::schema::{SchemaId, TableSchema};
 use support::servers::servers;
 use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
+
+use crate::support;
 
 async fn records(fixture: &TargetFixture) -> ConflictList {
     let mut session = Session::connect(&database(servers().target)).await.expect("connects");
@@ -157,7 +157,8 @@ async fn conflict_record_keeps_both_row_images_in_column_order() {
         .await
         .expect("decided");
     let conflict = &records(&fixture).await.conflicts[0];
-    let image = |id: i32, v: i32| peer::core::apply::conflict::RowDisplay(vec![("id".into(), id.into()), ("v".into(), v.into())]);
+    let image =
+        |id: i32, v: i32| peer_replication::apply::conflict::RowDisplay(vec![("id".into(), id.into()), ("v".into(), v.into())]);
     assert_eq!(conflict.incoming.before, Some(image(2, 2)));
     assert_eq!(conflict.incoming.after, Some(image(2, 9)));
     assert_eq!(conflict.found, [image(2, 7)]);
@@ -379,7 +380,7 @@ async fn keyless_row_without_an_exact_match_counts_as_missing() {
     let fixture = TargetFixture::new("keyless").await;
     let table = TableSchema {
         key: None,
-        definition: peer::core::schema::TableDefinition::parse(
+        definition: peer_schema::definition::TableDefinition::parse(
             "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL\n) ENGINE=InnoDB",
             "",
         )
@@ -409,7 +410,7 @@ async fn keyless_row_without_an_exact_match_counts_as_missing() {
 async fn missing_row_with_a_partial_image_pauses_despite_source_wins() {
     let (fixture, mut target) = altered("partial").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
-    let image = |id, v, present: u8| peer::core::row::image::PartialRow {
+    let image = |id, v, present: u8| peer_schema::row::image::PartialRow {
         row: row(id, v),
         present: vec![present].into(),
     };

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use peer::core::row::change::Change;
-use peer::core::stream::item::TxnPart;
-use peer::core::stream::origin::Origin;
-use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::SchemaId;
-use peer::mysql::session::Session;
-use peer::mysql::sink::target::Target;
-use peer::mysql::source::binlog::dump_connection::ReaderOptions;
-use peer::mysql::source::binlog::reader::BinlogReader;
-use peer::mysql::source::binlog::scope::Scope;
+use peer_mysql::session::Session;
+use peer_mysql::sink::target::Target;
+use peer_mysql::source::binlog::dump_connection::ReaderOptions;
+use peer_mysql::source::binlog::reader::BinlogReader;
+use peer_mysql::source::binlog::scope::Scope;
+use peer_replication::stream::item::TxnPart;
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::row::change::Change;
+use peer_schema::table::schema::SchemaId;
 use tokio::time::timeout;
 
 use crate::support::servers::servers;

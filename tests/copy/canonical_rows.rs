@@ -1,16 +1,16 @@
 //! A row of a SELECT has exactly the bytes of the same row in the binlog: else keys of chunk and stream would not meet.
 
-use crate::support;
-
-use peer::core::json::text;
-use peer::core::json::tree::{self, JsonTree};
-use peer::core::row::key::{KeyOrder, compare, key_of};
-use peer::core::row::layout::RowLayout;
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
-use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
+use peer_schema::json::text;
+use peer_schema::json::tree::{self, JsonTree};
+use peer_schema::row::key::{KeyOrder, compare, key_of};
+use peer_schema::row::layout::RowLayout;
 use support::copy::CopyFixture;
 use support::servers::servers;
+
+use crate::support;
 
 /// Inserts rows, reads them from the stream (the table is told to be copied already) and by a chunk.
 async fn assert_same_images(word: &str, columns: &str, rows: &[&str]) {
@@ -140,10 +140,10 @@ async fn generated_invisible_primary_key_is_used_as_the_key() {
     fixture.write("DROP TABLE {t}").await;
     fixture.write("SET sql_generate_invisible_primary_key = ON").await;
     fixture.write("CREATE TABLE {t} (a INT)").await;
-    let mut session = peer::mysql::session::Session::connect(&fixture.source)
+    let mut session = peer_mysql::session::Session::connect(&fixture.source)
         .await
         .expect("connects");
-    let tables = peer::mysql::schema::inspect::tables(&mut session, &[fixture.table.name.clone()])
+    let tables = peer_mysql::schema::inspect::tables(&mut session, &[fixture.table.name.clone()])
         .await
         .expect("a table");
     let names: Vec<_> = tables[0].columns.iter().map(|column| column.name.as_str()).collect();

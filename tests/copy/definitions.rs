@@ -1,15 +1,15 @@
 //! Reading the definitions of a job's tables beside a source that goes on writing.
 
-use crate::support;
-
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
-use peer::mysql::session::Session;
-use peer::mysql::source::definitions;
+use peer_mysql::session::Session;
+use peer_mysql::source::definitions;
 use support::accounts;
 use support::job::JobFile;
 use support::schema::TestSchema;
 use support::servers::{Role, start_as};
+
+use crate::support;
 
 /// SHOW BINLOG EVENTS refuses an event larger than max_allowed_packet, which is 64 MiB unless told otherwise.
 #[tokio::test(flavor = "multi_thread")]

@@ -1,16 +1,16 @@
 //! Chunks that go into a real target as LOAD DATA LOCAL: the same bytes arrive, or the chunk goes as INSERTs.
 
 use mysql_async::prelude::Queryable;
-use peer::core::sql::name::TableName;
-use peer::core::stream::item::Chunk;
-use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::SchemaId;
-use peer::mysql::error::Error;
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
-use peer::mysql::sink::target::Target;
-use peer::mysql::sink::writer::commit_queue::Work;
-use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_mysql::error::Error;
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_mysql::sink::target::Target;
+use peer_mysql::sink::writer::commit_queue::Work;
+use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_replication::stream::item::Chunk;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::SchemaId;
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, mismatch};

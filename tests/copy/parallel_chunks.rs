@@ -1,20 +1,19 @@
 //! Chunks that execute beside each other on a real target: committed in order, by the owner only, with their progress or not at all.
 
-use crate::support;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::core::apply::group::Group;
-use peer::core::ids::Seq;
-use peer::core::row::change::Key;
-use peer::core::stream::item::Chunk;
-use peer::core::table::schema::SchemaId;
-use peer::flow::sink::Sink;
-use peer::mysql::error::Error;
-use peer::mysql::sink::writer::commit_queue::Work;
-
+use peer_flow::sink::Sink;
+use peer_mysql::error::Error;
+use peer_mysql::sink::writer::commit_queue::Work;
+use peer_replication::apply::group::Group;
+use peer_replication::ids::Seq;
+use peer_replication::stream::item::Chunk;
+use peer_schema::row::change::Key;
+use peer_schema::table::schema::SchemaId;
 use support::servers::servers;
 use support::target::{TargetFixture, await_uncommitted_value, complete, gtids, mismatch, row, submit};
+
+use crate::support;
 
 fn key(id: i32) -> Key {
     Key(vec![id.to_le_bytes().to_vec()])

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
-use peer::core::disposition::Disposition;
-use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
-use peer::flow::byte_channel::channel;
-use peer::flow::source::channels::{InterleaveView, MinimalTables, Outgoing, SourceHeartbeat};
-use peer::flow::source::series::CopySeries;
-use peer::mysql::session::Session;
-use peer::mysql::source::binlog::heartbeat;
-use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::session::check_server;
-use peer::mysql::stages::chunk_tasks::ChunkTasks;
-use peer::mysql::stages::image_minimizer::ImageMinimizer;
-use peer::mysql::stages::interleave_stage::{self, InterleaveArgs};
-use peer::mysql::stages::projector::Projector;
+use peer_flow::byte_channel::channel;
+use peer_flow::source::channels::{InterleaveView, MinimalTables, Outgoing, SourceHeartbeat};
+use peer_flow::source::series::CopySeries;
+use peer_mysql::session::Session;
+use peer_mysql::source::binlog::heartbeat;
+use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_mysql::source::session::check_server;
+use peer_mysql::stages::chunk_tasks::ChunkTasks;
+use peer_mysql::stages::image_minimizer::ImageMinimizer;
+use peer_mysql::stages::interleave_stage::{self, InterleaveArgs};
+use peer_mysql::stages::projector::Projector;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
 use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;
 use support::target::database;
@@ -171,7 +171,7 @@ async fn ddl_during_a_read_discards_the_chunk() {
         .await
         .expect("an outcome");
     fixture.chunks.session().execute("COMMIT").await.expect("closes the view");
-    assert_eq!(selected, peer::mysql::source::chunks::chunk_reader::Selected::Discarded);
+    assert_eq!(selected, peer_mysql::source::chunks::chunk_reader::Selected::Discarded);
 }
 
 #[tokio::test]
@@ -296,7 +296,7 @@ async fn small_chunk_avoids_a_full_table_scan() {
         .table(TABLE)
         .and_then(|table| table.cursor().cloned());
     let condition =
-        peer::mysql::source::chunks::key_range::condition(&fixture.table, &key, cursor.as_ref(), None).expect("a condition");
+        peer_mysql::source::chunks::key_range::condition(&fixture.table, &key, cursor.as_ref(), None).expect("a condition");
     fixture
         .write(&format!(
             "DO (SELECT COUNT(*) FROM (SELECT a FROM {{t}} FORCE INDEX (PRIMARY) WHERE {condition} ORDER BY a, b LIMIT 10) x)"
@@ -375,11 +375,11 @@ async fn copy_under_writers(mut fixture: CopyFixture, statements: fn(u64) -> Str
 type Running = (
     support::copy::Sink,
     JoinSet<String>,
-    peer::flow::byte_channel::ByteReceiver<Outgoing>,
+    peer_flow::byte_channel::ByteReceiver<Outgoing>,
 );
 
 /// Asked only when definitions change.
-fn job_spec() -> peer::core::job::spec::JobSpec {
+fn job_spec() -> peer_replication::job::spec::JobSpec {
     let end =
         |section: &str| format!("[{section}]\nkind = \"mysql\"\nhost = \"{section}\"\nport = 1\nuser = \"u\"\npassword = \"\"\n");
     let tables = "[[tables]]\nschema = \"s\"\ntable = \"t\"\n";
@@ -387,9 +387,9 @@ fn job_spec() -> peer::core::job::spec::JobSpec {
 }
 
 fn start_stage(
-    source: peer::core::job::database::DatabaseSpec,
-    interleaver: peer::mysql::stages::interleaver::Interleaver,
-    mut reader: peer::mysql::source::binlog::reader::BinlogReader,
+    source: peer_replication::job::database::DatabaseSpec,
+    interleaver: peer_mysql::stages::interleaver::Interleaver,
+    mut reader: peer_mysql::source::binlog::reader::BinlogReader,
     sink: support::copy::Sink,
 ) -> Running {
     let (events_out, events) = channel(8 << 20, 1024);
@@ -398,7 +398,7 @@ fn start_stage(
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
     let merging = interleave_stage::run(InterleaveArgs {
         urgency: Default::default(),
-        held: peer::core::resync::held_chunks::HeldChunks::default(),
+        held: peer_replication::resync::held_chunks::HeldChunks::default(),
         answers: watch::Sender::default(),
         catalog: Default::default(),
         unfinished: Default::default(),
@@ -422,7 +422,7 @@ fn start_stage(
     let mut stages = JoinSet::new();
     stages.spawn(async move { format!("merge: {:?}", merging.await) });
     stages.spawn(async move {
-        let mut session = peer::mysql::source::session::connect(&source).await.unwrap();
+        let mut session = peer_mysql::source::session::connect(&source).await.unwrap();
         loop {
             beats_out.send_replace(heartbeat::read(&mut session, PositionForm::Gtids).await.unwrap());
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;

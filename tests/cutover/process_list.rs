@@ -1,8 +1,8 @@
 //! A switch concludes from the process list that the applications are gone, so that list must be complete.
 
-use peer::mysql::activity;
-use peer::mysql::error::Error;
-use peer::mysql::session::Session;
+use peer_mysql::activity;
+use peer_mysql::error::Error;
+use peer_mysql::session::Session;
 
 use crate::support::servers::{self, Server};
 use crate::support::target::database;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use peer::core::sql::name::TableName;
-use peer::core::table::schema::ColumnKind;
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::ColumnKind;
 use support::accounts;
 use support::cluster::TestCluster;
 use support::servers::servers;

@@ -3,15 +3,15 @@
 //! The walk-through "one source split over two targets" of docs/guides/tutorials.md is a story here.
 
 use mysql_async::prelude::Queryable;
-use peer::core::filter::row_filter::RowFilter;
-use peer::core::row::layout::Row;
-use peer::core::sql::name::TableName;
-use peer::core::table::schema::{SchemaId, TableSchema};
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
-use peer::mysql::session_settings::SessionPurpose;
-use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_mysql::session_settings::SessionPurpose;
+use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
+use peer_schema::filter::row_filter::RowFilter;
+use peer_schema::row::layout::Row;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{SchemaId, TableSchema};
 use support::cluster::TestCluster;
 use support::servers::{self, Dialect, Server, servers};
 use support::target::database;

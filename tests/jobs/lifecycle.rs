@@ -1,15 +1,14 @@
 //! The life of a job across a partition: operations on both sides, then the merge, then what every peer makes of it.
 //!
-//! One test per row of the table of scenarios that people come with; the laws themselves are in `core::job::merge`.
+//! One test per row of the table of scenarios that people come with; the laws themselves are in `peer_cluster::job_table::merge`.
 
 use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;
-use peer::core::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
-use peer::core::job::merge::{EffectiveState, PAST_MAX, effective, hash, merge};
-use peer::core::job::operations;
-use peer::core::job::operations::{Actor, OperationError, WriteResult};
-use peer::core::job::record::{Claim, HoldKind, JobRecord};
-use peer::core::job::versions::{PAST_SPEC_BYTES_MAX, VersionError};
+use peer_cluster::job_table::merge::{EffectiveState, PAST_MAX, effective, hash, merge};
+use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResult};
+use peer_cluster::job_table::record::{Claim, HoldKind, JobRecord};
+use peer_cluster::job_table::versions::{PAST_SPEC_BYTES_MAX, VersionError};
+use peer_replication::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
 use serde_json::{Value, json};
 
 /// One side of the partition: its copy of the record, and the operator there.

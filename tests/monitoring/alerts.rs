@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use peer::mysql::expiry::login_end_ms;
 use peer::transport::https::HttpsCertificate;
+use peer_mysql::expiry::login_end_ms;
 use regex::Regex;
 use rustls::ServerConfig;
 use serde_json::{Value, json};

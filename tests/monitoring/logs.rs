@@ -3,11 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use peer::core::apply::conflict::ConflictKind;
-use peer::core::job::status::ErrorReport;
-use peer::core::redactable::Redactable;
-use peer::flow::error::FlowError;
-use peer::mysql::error::{Error, MismatchedRow};
+use peer_flow::error::FlowError;
+use peer_mysql::error::{Error, MismatchedRow};
+use peer_replication::apply::conflict::ConflictKind;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::status::ErrorReport;
 use serde_json::Value;
 
 use crate::support::accounts::PASSWORD;
@@ -119,7 +119,7 @@ fn errors_with_values() -> Vec<Error> {
         row: Box::new(MismatchedRow {
             is_unique_violation: false,
             shards: None,
-            table: peer::core::sql::name::TableName::new("s", "t"),
+            table: peer_schema::sql::name::TableName::new("s", "t"),
             kind: ConflictKind::Missing,
             operation: "update".into(),
             key: value(),

@@ -1,22 +1,21 @@
 //! What `/metrics` of real peers says of a job that did something, and what a real Prometheus makes of it.
 
-use crate::support;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use peer::telemetry::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
+use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
 use regex::Regex;
 use serde_json::Value;
-use tempfile::TempDir;
-
 use support::cluster::TestCluster;
 use support::metrics::scrape;
 use support::peers::{TestPeer, peer_command};
 use support::programs::{Daemon, program};
 use support::wait::until;
+use tempfile::TempDir;
+
+use crate::support;
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -199,7 +198,7 @@ fn rules_and_dashboard_use_only_existing_metrics() {
     let counters = COUNTERS.iter().map(|series| series.name);
     let mut catalogue: BTreeSet<&str> = counters.chain(GAUGES.iter().map(|series| series.name)).collect();
     catalogue.extend(SCRAPE_GAUGES.iter().map(|series| series.name));
-    assert_eq!(named(include_str!("../../src/telemetry/metrics.rs")), catalogue);
+    assert_eq!(named(include_str!("../../crates/flow/src/metrics.rs")), catalogue);
     for text in [
         include_str!("../../docs/monitoring/rules.yml"),
         include_str!("../../docs/monitoring/dashboard.json"),

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckPart, CheckReport, CheckRequest, SourceFacts};
-use peer::core::job::spec::JobSpec;
-use peer::mysql::preflight::check_source;
-use peer::mysql::sink::preflight::check_target;
+use peer_mysql::preflight::check_source;
+use peer_mysql::sink::preflight::check_target;
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::report::{CheckPart, CheckReport, CheckRequest, SourceFacts};
+use peer_replication::job::spec::JobSpec;
 
 use super::fixture::{CheckFixture, now_us};
 use crate::support::cluster::TestCluster;

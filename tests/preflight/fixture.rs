@@ -2,11 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
-use peer::core::job::spec::JobSpec;
-use peer::mysql::preflight::check_source;
-use peer::mysql::sink::preflight::check_target;
+use peer_mysql::preflight::check_source;
+use peer_mysql::sink::preflight::check_target;
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::report::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
+use peer_replication::job::spec::JobSpec;
 
 use crate::support::schema::TestSchema;
 use crate::support::servers::{Server, servers};

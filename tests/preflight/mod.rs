@@ -14,12 +14,13 @@ mod source_cases;
 mod target_cases;
 mod unsupported_servers;
 
-use fixture::{Case, CheckFixture, case};
-use peer::core::check::cluster;
-use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckPart, CheckRequest, ClockReading};
-use peer::mysql::preflight::check_source;
+use peer_cluster::check::cluster;
+use peer_mysql::preflight::check_source;
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::report::{CheckPart, CheckRequest, ClockReading};
 use support::servers;
+
+use fixture::{Case, CheckFixture, case};
 
 /// What test servers have on purpose: no passwords, no durability, hosts in two time zones.
 const EXPECTED_WARNINGS: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];

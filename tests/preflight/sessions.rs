@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::core::check::finding::{Finding, Severity};
-use peer::core::job::database::Secret;
-use peer::core::stream::transaction_set::TransactionSet;
-use peer::mysql::source::binlog::dump_connection::ReaderOptions;
-use peer::mysql::source::binlog::reader::BinlogReader;
-use peer::mysql::source::binlog::scope::Scope;
+use peer_mysql::source::binlog::dump_connection::ReaderOptions;
+use peer_mysql::source::binlog::reader::BinlogReader;
+use peer_mysql::source::binlog::scope::Scope;
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::job::database::Secret;
+use peer_replication::stream::transaction_set::TransactionSet;
 
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
 use crate::support::servers::servers;
@@ -106,7 +106,7 @@ async fn missing_privilege_to_kill_other_sessions_is_reported() {
     let certificate = servers().target.certificate();
     let case = super::fixture::case("a session of another account", "PEER1831").spec(move |spec| {
         spec.sink.endpoint_mut().user = user.clone();
-        spec.sink.endpoint_mut().tls = peer::core::job::database::TlsMode::Required;
+        spec.sink.endpoint_mut().tls = peer_replication::job::database::TlsMode::Required;
         spec.sink.endpoint_mut().tls_certificate = Some(certificate.clone());
         spec.sink.endpoint_mut().password = Secret::Text("right".into());
         spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());

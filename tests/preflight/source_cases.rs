@@ -1,12 +1,12 @@
 //! What can be wrong on the source.
 
-use peer::core::job::database::{Secret, TlsMode};
-use peer::core::job::spec::{JobSpec, StartPoint};
-use peer::core::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer::core::scope::rule::TableRule;
-use peer::core::sql::name::TableName;
-use peer::core::stream::binlog_position::BinlogPosition;
-use peer::core::stream::transaction_set::TransactionSet;
+use peer_replication::job::database::{Secret, TlsMode};
+use peer_replication::job::spec::{JobSpec, StartPoint};
+use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer_replication::scope::rule::TableRule;
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::sql::name::TableName;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

@@ -1,9 +1,9 @@
 //! What can be wrong on the target, and between the two.
 
-use peer::core::job::database::{Secret, TlsMode};
-use peer::core::job::spec::JobSpec;
-use peer::core::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer::core::scope::rule::TableRule;
+use peer_replication::job::database::{Secret, TlsMode};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
+use peer_replication::scope::rule::TableRule;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

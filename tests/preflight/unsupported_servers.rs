@@ -1,9 +1,9 @@
 //! Servers that are not supported: a fake server that says what MariaDB 10.4 and MySQL 5.6 say, and nothing more.
 
-use peer::core::check::finding::{Finding, Severity};
-use peer::core::check::report::{CheckPart, CheckRequest};
-use peer::mysql::preflight::check_source;
-use peer::mysql::sink::preflight::check_target;
+use peer_mysql::preflight::check_source;
+use peer_mysql::sink::preflight::check_target;
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::report::{CheckPart, CheckRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use peer::cli::args::Cli;
-use peer::core::error_code::ErrorCode;
+use peer_replication::diagnostic::error_code::ErrorCode;
 
 /// The parts of a page, in this order.
 const SECTIONS: &[&str] = &["## Usual causes", "## What to do", "## Resulting state"];
@@ -55,7 +55,8 @@ fn program_lines(text: &str) -> impl Iterator<Item = &str> {
 fn program() -> Vec<String> {
     let mut paths = Vec::new();
     collect(&root().join("src"), &mut paths);
-    paths.retain(|path| !path.ends_with("core/error_code.rs"));
+    collect(&root().join("crates"), &mut paths);
+    paths.retain(|path| !path.ends_with("diagnostic/error_code.rs"));
     let texts: Vec<String> = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
     texts.iter().flat_map(|text| program_lines(text)).map(str::to_owned).collect()
 }

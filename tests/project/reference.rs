@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command, CommandFactory, Parser};
 use peer::cli::args::{Cli, CliCommand, definition};
 use peer::config::job::parse_job;
-use peer::telemetry::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
+use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
 use serde_json::Value;
 
 const JOB_FILE_HEAD: &str = r#"# Job file reference
@@ -54,7 +54,7 @@ const COMMANDS_HEAD: &str = "# Command reference
 
 const METRICS_HEAD: &str = "# Metrics reference
 
-<!-- Generated from src/telemetry/metrics.rs by tests/project/reference.rs. Edit the help texts, not this page. -->
+<!-- Generated from crates/flow/src/metrics.rs by tests/project/reference.rs. Edit the help texts, not this page. -->
 
 Each peer serves these metrics at `/metrics`. [Monitoring](../monitoring/README.md) has a scrape configuration, alert rules and a dashboard.
 

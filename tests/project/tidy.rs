@@ -1,58 +1,43 @@
-//! The code checks itself: layers, headers and banned calls, held as data.
-//!
-//! A rule that only stands in a document rots. A line that breaks one fails here with file, line and rule.
+//! Rules for the layout of the code that Cargo and the compiler cannot enforce.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folder under `src/` and the folders it may import from the crate (docs/ARCHITECTURE.md). A folder in a folder may have its own line.
+/// Each folder of the program, and the other folders that it may import (docs/ARCHITECTURE.md).
 const LAYERS: &[(&str, &str)] = &[
-    ("core", "core"),
-    ("wire", "core wire"),
-    ("config", "core config"),
-    ("dtle", "core config dtle"),
-    ("telemetry", "core telemetry"),
-    ("mysql", "core config telemetry timer wire transport store flow mysql"),
-    ("kafka", "core timer mysql flow kafka"),
-    ("transport", "core wire config telemetry flow transport"),
-    ("store", "core wire config telemetry store"),
-    ("gossip", "core wire config telemetry timer transport gossip"),
-    ("flow", "core wire config telemetry timer transport store gossip flow"),
-    (
-        "actors",
-        "core wire config telemetry timer mysql transport store gossip flow kafka actors",
-    ),
-    ("alerting", "core config telemetry actors alerting"),
-    ("commands", "core config telemetry dtle actors alerting commands"),
-    ("api", "core config telemetry dtle actors commands api"),
-    (
-        "node",
-        "core wire config telemetry mysql transport store gossip actors alerting commands api node",
-    ),
-    ("fuzzing", "core wire config mysql kafka fuzzing"),
-    ("cli", "core config dtle telemetry mysql transport commands api node cli"),
+    ("config", ""),
+    ("telemetry", ""),
+    ("transport", ""),
+    ("store", ""),
+    ("dtle", "config"),
+    ("gossip", "transport"),
+    ("actors", "config telemetry transport store gossip"),
+    ("alerting", "config actors"),
+    ("commands", "config telemetry dtle actors alerting"),
+    ("api", "config telemetry dtle actors commands"),
+    ("node", "config telemetry transport store gossip actors alerting commands api"),
+    ("cli", "config dtle telemetry transport commands api node"),
 ];
 
-/// What pure code must not name: IO, clocks, randomness, logs, async.
-const BANNED_IN_CORE: &[&str] = &[
+const PURE_FOLDERS: &[&str] = &[
+    "crates/schema",
+    "crates/replication",
+    "crates/cluster",
+    "crates/kafka/src/format",
+    "crates/kafka/src/state",
+];
+
+/// The effects that need no dependency.
+const EFFECTS: &[&str] = &[
     "std::fs",
     "std::net",
     "std::io",
     "std::thread",
-    "std::time::Instant",
     "Instant::now",
     "SystemTime",
-    "rand::",
-    "tracing::",
-    "tokio",
     "async fn",
-    ".await",
     "Mutex",
-    "println!",
-    "mysql_async",
-    "quinn",
-    "ractor",
 ];
 
 /// What no file may name.
@@ -67,27 +52,22 @@ const BANNED_EVERYWHERE: &[&str] = &[
     "unbounded_channel",
 ];
 
-/// Crates that one folder alone may name.
+/// Dependencies that only some folders of the program may use.
 const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("chitchat::", &["gossip"]),
     ("hcl_edit::", &["dtle"]),
-    ("krafka::", &["kafka"]),
     ("redb::", &["store"]),
     ("quinn::", &["transport"]),
     ("axum::", &["api", "commands"]),
-    ("mysql_common::", &["mysql"]),
-    ("mysql_async::", &["mysql"]),
-    ("lz4_flex::", &["wire"]),
-    ("bincode::", &["wire"]),
     ("ractor::", &["actors", "node"]),
     ("clap::", &["api", "cli", "commands", "node"]),
     ("hyper::", &["api", "cli"]),
-    ("nix::", &["alerting", "api", "cli", "mysql", "node"]),
+    ("nix::", &["alerting", "api", "cli", "node"]),
     ("ureq::", &["alerting", "transport"]),
 ];
 
 struct Source {
-    /// Path below `src/`, with `/`.
+    /// Relative to the repository.
     path: String,
     text: String,
     /// Lines before the tests.
@@ -95,8 +75,9 @@ struct Source {
 }
 
 impl Source {
-    fn folder(&self) -> &str {
-        self.path.split('/').next().unwrap().trim_end_matches(".rs")
+    /// Returns the layer of a file of the program; `None` in the other crates.
+    fn layer(&self) -> Option<&str> {
+        self.path.strip_prefix("src/")?.split(['/', '.']).next()
     }
 }
 
@@ -112,9 +93,10 @@ fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
 }
 
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths = Vec::new();
-    collect(&root, &mut paths);
+    collect(&root.join("src"), &mut paths);
+    collect(&root.join("crates"), &mut paths);
     paths.sort();
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
@@ -123,7 +105,7 @@ fn sources() -> Vec<Source> {
             .take_while(|line| !line.starts_with("#[cfg(test)]"))
             .map(str::to_owned)
             .collect();
-        let path = path.strip_prefix(&root).unwrap().to_string_lossy().replace('\\', "/");
+        let path = path.strip_prefix(root).unwrap().to_string_lossy().replace('\\', "/");
         Source { path, text, code }
     };
     paths.into_iter().map(read).collect()
@@ -143,7 +125,7 @@ fn violations_in(sources: &[Source], find: impl Fn(&Source, &str) -> Vec<String>
     for source in sources {
         for (at, line) in source.code.iter().enumerate() {
             for breach in find(source, without_comment(line)) {
-                breaches.push(format!("src/{}:{}: {breach}", source.path, at + 1));
+                breaches.push(format!("{}:{}: {breach}", source.path, at + 1));
             }
         }
     }
@@ -153,7 +135,7 @@ fn violations_in(sources: &[Source], find: impl Fn(&Source, &str) -> Vec<String>
 fn files_matching(are_breaches: impl Fn(&Source) -> bool) -> Vec<String> {
     let sources = sources();
     let found = sources.iter().filter(|source| are_breaches(source));
-    found.map(|source| format!("src/{}", source.path)).collect()
+    found.map(|source| source.path.clone()).collect()
 }
 
 /// Those of these words that stand in the line.
@@ -180,14 +162,12 @@ fn names_crate(line: &str, krate: &str) -> bool {
 #[test]
 fn layers_import_only_lower_layers() {
     let breaches = violations_in(&sources(), |source, line| {
-        let is_inside = |folder: &str| source.path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
-        let layers = LAYERS.iter().filter(|(folder, _)| is_inside(folder));
-        let Some((_, allowed)) = layers.max_by_key(|(folder, _)| folder.len()) else {
+        let Some((layer, allowed)) = LAYERS.iter().find(|(layer, _)| source.layer() == Some(layer)) else {
             return vec![];
         };
         imports(line)
             .into_iter()
-            .filter(|import| !allowed.split(' ').any(|folder| folder == *import))
+            .filter(|import| import != layer && !allowed.split(' ').any(|folder| folder == *import))
             .map(|import| format!("imports `{import}`"))
             .collect()
     });
@@ -195,15 +175,11 @@ fn layers_import_only_lower_layers() {
 }
 
 #[test]
-fn core_is_pure() {
-    let breaches = violations_in(&sources(), |source, line| {
-        let banned = if source.folder() == "core" { BANNED_IN_CORE } else { &[] };
-        named(line, banned)
-    });
-    assert_clean(
-        "core does no IO, reads no clock, draws no random number, logs nothing, awaits nothing",
-        &breaches,
-    );
+fn decisions_have_no_effects() {
+    let mut sources = sources();
+    sources.retain(|source| PURE_FOLDERS.iter().any(|folder| source.path.starts_with(folder)));
+    let breaches = violations_in(&sources, |_, line| named(line, EFFECTS));
+    assert_clean("decisions do no I/O, read no clock and wait for nothing", &breaches);
 }
 
 #[test]
@@ -211,7 +187,7 @@ fn client_crates_are_confined_to_their_folders() {
     let breaches = violations_in(&sources(), |source, line| {
         let foreign = OWNED_CRATES
             .iter()
-            .filter(|(krate, folders)| names_crate(line, krate) && !folders.contains(&source.folder()));
+            .filter(|(krate, folders)| names_crate(line, krate) && source.layer().is_some_and(|layer| !folders.contains(&layer)));
         foreign
             .map(|(krate, folders)| format!("`{krate}` belongs to {folders:?}"))
             .collect()
@@ -232,23 +208,26 @@ fn only_the_output_module_prints() {
 #[test]
 fn source_sessions_are_opened_with_timeouts() {
     let breaches = violations_in(&sources(), |source, line| {
-        let is_of_source = source.path.starts_with("mysql/source/") || line.contains("source.endpoint");
-        let is_plain = is_of_source && source.path != "mysql/source/session.rs" && line.contains("Session::connect");
+        let is_of_source = source.path.starts_with("crates/mysql/src/source/") || line.contains("source.endpoint");
+        let is_plain = is_of_source && source.path != "crates/mysql/src/source/session.rs" && line.contains("Session::connect");
         is_plain.then(|| "`Session::connect`".to_owned()).into_iter().collect()
     });
-    assert_clean("a session on a source is opened by `mysql::source::session`", &breaches);
+    assert_clean("a session on a source is opened by `peer_mysql::source::session`", &breaches);
 }
 
 #[test]
 fn process_list_table_is_queried_in_one_module() {
     // The query in `positions.rs` runs only on MariaDB.
-    let allowed = ["mysql/activity.rs", "mysql/source/binlog/positions.rs"];
+    let allowed = ["crates/mysql/src/activity.rs", "crates/mysql/src/source/binlog/positions.rs"];
     let mut sources = sources();
     sources.retain(|source| !allowed.contains(&source.path.as_str()));
     let breaches = violations_in(&sources, |_, line| {
         named(&line.to_lowercase(), &["information_schema.processlist"])
     });
-    assert_clean("use `mysql::activity`, because this query can fail on MySQL 9.7", &breaches);
+    assert_clean(
+        "use `peer_mysql::activity`, because this query can fail on MySQL 9.7",
+        &breaches,
+    );
 }
 
 #[test]
@@ -257,7 +236,7 @@ fn code_has_no_todos_or_banned_calls() {
     for source in sources() {
         for (at, line) in source.text.lines().enumerate() {
             for banned in named(line, BANNED_EVERYWHERE) {
-                breaches.push(format!("src/{}:{}: {banned}", source.path, at + 1));
+                breaches.push(format!("{}:{}: {banned}", source.path, at + 1));
             }
         }
     }
@@ -285,12 +264,12 @@ fn import_scanner_finds_crate_paths() {
     assert!(!names_crate("use xredb::Database;", "redb::"));
 }
 
-/// Words in backticks that name a file or folder of this repository: `mysql/sink`, `core/row/key`, `tests/project/tidy.rs`.
+/// Words in backticks that name a file or folder of this repository: `crates/mysql/src/sink`, `crates/schema/src/row/key`, `tests/project/tidy.rs`.
 fn cited_paths(text: &str) -> impl Iterator<Item = &str> {
     let is_path = |word: &&str| {
         let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-/.".contains(c));
         let first = word.split('/').next().unwrap_or_default();
-        let folders = ["src", "tests", "docs", "scripts", "benches", "fuzz"];
+        let folders = ["src", "crates", "tests", "docs", "scripts", "benches", "fuzz"];
         is_plain && word.contains('/') && (folders.contains(&first) || LAYERS.iter().any(|(folder, _)| *folder == first))
     };
     text.split('`').skip(1).step_by(2).filter(is_path)
@@ -363,7 +342,7 @@ fn paths_cited_in_documentation_exist() {
         for (at, line) in source.text.lines().enumerate() {
             let comment = line.split_once("//").map_or("", |(_, comment)| comment);
             for (path, anchor) in cited_documents(comment) {
-                let place = format!("src/{}:{}", source.path, at + 1);
+                let place = format!("{}:{}", source.path, at + 1);
                 match (fs::read_to_string(root.join(path)), anchor) {
                     (Err(_), _) => breaches.push(format!("{place}: `{path}`")),
                     (Ok(text), Some(id)) if !has_anchor(&text, id) => breaches.push(format!("{place}: `{path}#{id}`")),
@@ -422,33 +401,35 @@ fn crate_paths(code: &str) -> Vec<String> {
     paths.iter().map(|path| path.replace("::", "/")).collect()
 }
 
-/// For each folder, the sibling folders that it imports, each with one import that shows it.
-type FolderImports = BTreeMap<String, BTreeMap<String, String>>;
+/// For each module, the modules that it imports, each with one import that shows it.
+type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
-fn imports_between_siblings() -> FolderImports {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut imports = FolderImports::new();
-    let is_test = |source: &Source| source.path.ends_with("_tests.rs") || source.path.ends_with("_laws.rs");
-    for source in sources().iter().filter(|source| !is_test(source)) {
+/// Returns each import as the path of the importing module and that of the imported module. Imports between a module and its
+/// descendants are omitted.
+fn module_imports() -> BTreeSet<(String, String)> {
+    let sources = sources();
+    let module = |source: &Source| source.path.trim_end_matches(".rs").trim_end_matches("/mod").to_owned();
+    let modules: BTreeSet<String> = sources.iter().map(module).collect();
+    let mut imports = BTreeSet::new();
+    for source in sources.iter().filter(|source| !source.path.ends_with("tests.rs")) {
         let code: Vec<&str> = source.code.iter().map(|line| without_comment(line)).collect();
-        let own: Vec<&str> = source.path.trim_end_matches(".rs").split('/').collect();
+        let from = module(source);
+        let (package, _) = from.split_once("src/").unwrap();
         for path in crate_paths(&code.join("\n")) {
-            let other: Vec<&str> = path.split('/').collect();
-            let Some(depth) = own.iter().zip(&other).position(|(a, b)| a != b) else {
-                continue;
-            };
-            let (from, to) = (own[..=depth].join("/"), other[..=depth].join("/"));
-            if root.join(&from).is_dir() && root.join(&to).is_dir() {
-                let import = format!("src/{} imports `{}`", source.path, other.join("::"));
-                imports.entry(from).or_default().entry(to).or_insert(import);
+            let item = PathBuf::from(format!("{package}src/{path}"));
+            if let Some(to) = item.ancestors().find_map(|path| modules.get(path.to_str()?))
+                && !Path::new(to).starts_with(&from)
+                && !Path::new(&from).starts_with(to)
+            {
+                imports.insert((from.clone(), to.clone()));
             }
         }
     }
     imports
 }
 
-/// Returns a shortest cycle through `start`, which is its first and its last folder; `None` if there is none.
-fn cycle_through<'a>(start: &'a str, imports: &'a FolderImports) -> Option<Vec<&'a str>> {
+/// Returns a shortest cycle through `start`, which is its first and its last module; `None` if there is none.
+fn cycle_through<'a>(start: &'a str, imports: &'a Imports) -> Option<Vec<&'a str>> {
     let mut seen = BTreeSet::new();
     let mut paths = VecDeque::from([vec![start]]);
     while let Some(path) = paths.pop_front() {
@@ -465,18 +446,41 @@ fn cycle_through<'a>(start: &'a str, imports: &'a FolderImports) -> Option<Vec<&
     None
 }
 
-#[test]
-fn sibling_folders_form_no_cycle() {
-    let imports = imports_between_siblings();
+fn cycles(imports: &Imports) -> Vec<String> {
     let mut reported = BTreeSet::new();
     let mut breaches = Vec::new();
-    for cycle in imports.keys().filter_map(|folder| cycle_through(folder, &imports)) {
+    for cycle in imports.keys().filter_map(|module| cycle_through(module, imports)) {
         if reported.insert(cycle.clone().into_iter().collect::<BTreeSet<_>>()) {
             breaches.push(cycle.join(" -> "));
             breaches.extend(cycle.windows(2).map(|step| format!("  {}", imports[step[0]][step[1]])));
         }
     }
-    assert_clean("no folder imports a sibling that leads back to it", &breaches);
+    breaches
+}
+
+#[test]
+fn files_form_no_cycle() {
+    let mut imports = Imports::new();
+    for (from, to) in module_imports() {
+        let import = format!("{from} imports {to}");
+        imports.entry(from).or_default().insert(to, import);
+    }
+    assert_clean("only a module and its children import each other", &cycles(&imports));
+}
+
+#[test]
+fn sibling_folders_form_no_cycle() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut imports = Imports::new();
+    for (from, to) in module_imports() {
+        let import = format!("{from} imports {to}");
+        let shared = from.split('/').zip(to.split('/')).take_while(|(a, b)| a == b).count();
+        let [from, to] = [from, to].map(|path| path.split('/').take(shared + 1).collect::<Vec<_>>().join("/"));
+        if root.join(&from).is_dir() && root.join(&to).is_dir() {
+            imports.entry(from).or_default().entry(to).or_insert(import);
+        }
+    }
+    assert_clean("no folder imports a sibling that leads back to it", &cycles(&imports));
 }
 
 /// Returns the type whose inherent methods this line opens; `None` if it opens none, or those of a trait.

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::core::apply::group::Group;
-use peer::core::ids::{ClusterId, Seq};
-use peer::core::row::minimal_image::MinimalImages;
-use peer::core::sql::name::TableName;
-use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
-use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::transaction_set::TransactionSet;
-use peer::core::table::schema::{SchemaId, TableSchema};
-use peer::flow::sink::Sink;
-use peer::mysql::error::Error;
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
-use peer::mysql::sink::rows::apply_session::ApplySession;
-use peer::mysql::sink::target::Target;
-use peer::mysql::source::binlog::dump_connection::{ReaderOptions, replica_uuid, server_id};
-use peer::mysql::source::binlog::reader::BinlogReader;
-use peer::mysql::source::binlog::scope::Scope;
-use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_flow::sink::Sink;
+use peer_mysql::error::Error;
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_mysql::sink::rows::apply_session::ApplySession;
+use peer_mysql::sink::target::Target;
+use peer_mysql::source::binlog::dump_connection::{ReaderOptions, replica_uuid, server_id};
+use peer_mysql::source::binlog::reader::BinlogReader;
+use peer_mysql::source::binlog::scope::Scope;
+use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_replication::apply::group::Group;
+use peer_replication::ids::{ClusterId, Seq};
+use peer_replication::stream::item::{Chunk, CopyPlan, TxnPart};
+use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::row::minimal_image::MinimalImages;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{SchemaId, TableSchema};
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
@@ -189,7 +189,7 @@ async fn row_events_seen() -> u64 {
     seen.expect("one row").1
 }
 
-fn session_spec() -> peer::core::job::database::DatabaseSpec {
+fn session_spec() -> peer_replication::job::database::DatabaseSpec {
     database(servers().source)
 }
 
@@ -711,7 +711,7 @@ async fn large_transaction_applies_without_the_row_event_privilege() {
             &format!("REVOKE SUPER, BINLOG_ADMIN, REPLICATION_APPLIER ON *.* FROM {account}"),
         ])
         .await;
-    fixture.sink.endpoint = peer::core::job::database::DatabaseSpec {
+    fixture.sink.endpoint = peer_replication::job::database::DatabaseSpec {
         user: fixture.schema.base.clone(),
         ..database(servers().target)
     };
@@ -739,7 +739,7 @@ async fn large_transaction_applies_without_the_row_event_privilege() {
 async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table() {
     let fixture = TargetFixture::new("copy").await;
     let mut target = fixture.copying("a").await;
-    let high = peer::core::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
+    let high = peer_schema::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
     let chunk = Chunk {
         table: SchemaId(0),
         low: None,

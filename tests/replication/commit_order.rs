@@ -1,21 +1,20 @@
 //! Groups that execute beside each other on a real target: they commit in order, or nothing of those behind a failure stays.
 
-use crate::support;
-
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::core::ids::Seq;
-use peer::core::row::change::Change;
-use peer::flow::sink::Sink;
-use peer::mysql::sink::target::Target;
-use peer::mysql::sink::writer::commit_queue::Work;
-
+use peer_flow::sink::Sink;
+use peer_mysql::sink::target::Target;
+use peer_mysql::sink::writer::commit_queue::Work;
+use peer_replication::ids::Seq;
+use peer_schema::row::change::Change;
 use support::target::{
     TargetFixture, await_uncommitted_value, complete, delete, fold, gtids, insert, mismatch, part, read_uncommitted, submit,
     update,
 };
+
+use crate::support;
 
 fn group(fixture: &TargetFixture, number: u64, changes: Vec<Change>) -> Work {
     Work::Group(fold(&[fixture.table()], vec![part(number, changes)]))

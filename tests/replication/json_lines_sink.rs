@@ -1,35 +1,35 @@
 //! A second kind of sink behind the real flow: it writes each row as a line of JSON to a file, with no database anywhere.
 //!
-//! It proves where the flow ends (`peer::flow::sink`): grouping, connections, SQL and indexes are the MySQL sink's own. The source is
+//! It proves where the flow ends (`peer_flow::sink`): grouping, connections, SQL and indexes are the MySQL sink's own. The source is
 //! scripted and speaks the real protocol over a real link.
 
 use std::io::Write as _;
 use std::path::PathBuf;
 
 use peer::config::job::parse_job;
-use peer::core::apply::conflict::{ConflictList, TargetInspection};
-use peer::core::check::finding::Finding;
-use peer::core::disposition::Disposition;
-use peer::core::error_code::ErrorCode;
-use peer::core::fault::Fault;
-use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
-use peer::core::job::spec::JobSpec;
-use peer::core::job::status::SinkPhase;
-use peer::core::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
-use peer::core::row::change::Change;
-use peer::core::row::layout::{Row, RowLayout};
-use peer::core::sql::name::TableName;
-use peer::core::stream::binlog_position::BinlogPosition;
-use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
-use peer::core::stream::origin::Origin;
-use peer::core::stream::progress::{CopyRow, Progress};
-use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
-use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
-use peer::flow::byte_channel::SizedItem;
-use peer::flow::error::FlowError;
-use peer::flow::sink::meter::{Committed, SinkMeter};
-use peer::flow::sink::{ApplyJob, ItemReceiver, OwnershipStore, Sink, SinkReporter, StreamEnd};
-use peer::mysql::error::Error;
+use peer_flow::byte_channel::SizedItem;
+use peer_flow::error::FlowError;
+use peer_flow::sink::meter::{Committed, SinkMeter};
+use peer_flow::sink::{ApplyJob, ItemReceiver, OwnershipStore, Sink, SinkReporter, StreamEnd};
+use peer_mysql::error::Error;
+use peer_replication::apply::conflict::{ConflictList, TargetInspection};
+use peer_replication::check::finding::Finding;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::job::status::SinkPhase;
+use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::item::{Chunk, CopyPlan, Item, TxnPart};
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::progress::{CopyRow, Progress};
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_schema::row::change::Change;
+use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 use serde_json::{Value, json};
 use support::sink::{SOON, SinkHarness};
 use tempfile::TempDir;

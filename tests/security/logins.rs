@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use nix::unistd::{User, geteuid};
-use peer::core::job::database::{CommandLineLogin, DatabaseSpec, Secret};
-use peer::mysql::session::Session;
+use peer_mysql::session::Session;
+use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 

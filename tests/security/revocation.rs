@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use peer::core::ids::NodeId;
-use peer::core::stable_hash::hex256;
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
-use peer::wire::json::Json;
-use peer::wire::message::{Request, Response, StreamKind};
+use peer::transport::message::{Request, Response, StreamKind};
+use peer_replication::ids::NodeId;
+use peer_replication::wire::json::Json;
+use peer_schema::stable_hash::hex256;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;

@@ -1,9 +1,9 @@
 //! Nothing gets out: rows on the link without the key (P8), passwords to those they are not for, and nothing gets into the target
 //! behind the source's words. Relays and fake servers play the attacker.
 
-use peer::core::job::database::{DatabaseSpec, Secret, TlsMode};
-use peer::mysql::authentication::Identity;
-use peer::mysql::session::Session;
+use peer_mysql::authentication::Identity;
+use peer_mysql::session::Session;
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use support::accounts;
 use support::cluster::TestCluster;
 use support::fake_server::{FakeServer, RewritingProxy};

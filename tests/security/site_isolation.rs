@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use peer::config::job::parse_job;
-use peer::core::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
-use peer::core::sql::name::TableName;
-use peer::core::stream::progress::Progress;
-use peer::core::table::schema::{Column, ColumnKind, TableSchema};
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
-use peer::wire::json::Json;
-use peer::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
+use peer::transport::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
+use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
+use peer_replication::stream::progress::Progress;
+use peer_replication::wire::json::Json;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

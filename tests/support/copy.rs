@@ -8,28 +8,28 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
-use peer::core::copy::table_copy::ReadRows;
-use peer::core::job::database::DatabaseSpec;
-use peer::core::row::change::{Change, Key};
-use peer::core::row::key::key_of;
-use peer::core::row::layout::{Row, RowLayout};
-use peer::core::sql::name::TableName;
-use peer::core::stream::binlog_position::is_at_or_after;
-use peer::core::stream::item::{Chunk, Item};
-use peer::core::stream::progress::CopyRow;
-use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::transaction_set::{PositionForm, TransactionSet};
-use peer::core::table::schema::{SchemaId, TableSchema};
-use peer::mysql::schema::inspect;
-use peer::mysql::session::Session;
-use peer::mysql::source::binlog::dump_connection::ReaderOptions;
-use peer::mysql::source::binlog::heartbeat;
-use peer::mysql::source::binlog::positions::binlog_end;
-use peer::mysql::source::binlog::reader::BinlogReader;
-use peer::mysql::source::binlog::scope::Scope;
-use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::chunks::scan::ScanRequest;
-use peer::mysql::stages::interleaver::Interleaver;
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_mysql::source::binlog::dump_connection::ReaderOptions;
+use peer_mysql::source::binlog::heartbeat;
+use peer_mysql::source::binlog::positions::binlog_end;
+use peer_mysql::source::binlog::reader::BinlogReader;
+use peer_mysql::source::binlog::scope::Scope;
+use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_mysql::source::chunks::scan::ScanRequest;
+use peer_mysql::stages::interleaver::Interleaver;
+use peer_replication::copy::table_copy::ReadRows;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::stream::binlog_position::is_at_or_after;
+use peer_replication::stream::item::{Chunk, Item};
+use peer_replication::stream::progress::CopyRow;
+use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_schema::row::change::{Change, Key};
+use peer_schema::row::key::key_of;
+use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{SchemaId, TableSchema};
 
 use super::accounts;
 use super::job::JobFile;
@@ -231,7 +231,7 @@ impl CopyFixture {
 
     /// The same in steps: the view is opened, `meanwhile` runs, then rows and mark are read.
     pub async fn read_with_writes(&mut self, meanwhile: &[&str]) {
-        use peer::mysql::source::chunks::chunk_reader::Selected;
+        use peer_mysql::source::chunks::chunk_reader::Selected;
         self.await_visibility().await;
         self.begin_read_view().await;
         for statement in meanwhile {

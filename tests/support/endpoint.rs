@@ -2,12 +2,12 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use peer::core::ids::NodeId;
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
+use peer::transport::message::StreamKind;
 use peer::transport::stream::Stream;
-use peer::wire::message::StreamKind;
+use peer_replication::ids::NodeId;
 
 /// An endpoint on a free port, in the cluster of this key.
 pub fn bind(key: &ClusterKey, name: &str) -> (Endpoint, IncomingStreams) {

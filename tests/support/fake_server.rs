@@ -44,7 +44,7 @@ impl FakeServer {
 
     /// SHA-256 of its certificate, as whoever pins it writes it.
     pub fn certificate(&self) -> String {
-        peer::core::stable_hash::hex256(self.proof.cert.der())
+        peer_schema::stable_hash::hex256(self.proof.cert.der())
     }
 
     /// What the next connections are offered.

@@ -8,8 +8,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use peer::core::ids::NodeId;
-use peer::core::member::{Member, MemberState};
 use peer::gossip::keys::Profile;
 use peer::gossip::membership::GOSSIP_INTERVAL;
 use peer::gossip::table_sync::{self, SharedJobTable};
@@ -18,7 +16,9 @@ use peer::store::Store;
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
-use peer::wire::message::StreamKind;
+use peer::transport::message::StreamKind;
+use peer_cluster::membership::member::{Member, MemberState};
+use peer_replication::ids::NodeId;
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 

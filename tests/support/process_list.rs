@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::mysql::activity::Process;
+use peer_mysql::activity::Process;
 
 use super::servers::Server;
 use super::wait::until_async;

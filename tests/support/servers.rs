@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use peer::core::stream::transaction_set::TransactionSet;
+use peer_replication::stream::transaction_set::TransactionSet;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
@@ -263,7 +263,7 @@ impl Server {
             let folder = self.data_folder();
             let pem = std::fs::read(format!("{folder}/server-cert.pem")).expect("MySQL made one");
             let certificate = CertificateDer::from_pem_slice(&pem).expect("a certificate");
-            let digits = peer::core::stable_hash::hex256(&certificate);
+            let digits = peer_schema::stable_hash::hex256(&certificate);
             KNOWN.lock().expect("nobody panics with it").insert(self.port, digits.clone());
             digits
         })

@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::core::apply::group::{Group, GroupLimits, Grouper};
-use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq};
-use peer::core::job::database::{DatabaseSpec, Secret, TlsMode};
-use peer::core::job::spec::{JobSpec, MysqlSink};
-use peer::core::ownership::fence::AcquireRequest;
-use peer::core::row::change::Change;
-use peer::core::row::layout::Row;
-use peer::core::sql::name::TableName;
-use peer::core::stream::binlog_position::BinlogPosition;
-use peer::core::stream::item::{CopyPlan, TxnPart};
-use peer::core::stream::origin::Origin;
-use peer::core::stream::position::Position;
-use peer::core::stream::progress::Progress;
-use peer::core::stream::transaction_set::{TransactionId, TransactionSet};
-use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
-use peer::mysql::error::Error;
-use peer::mysql::sink::target::Target;
-use peer::mysql::sink::target_server::{TargetServers, TargetSpec};
-use peer::mysql::sink::writer::commit_queue::Work;
+use peer_mysql::error::Error;
+use peer_mysql::sink::target::Target;
+use peer_mysql::sink::target_server::{TargetServers, TargetSpec};
+use peer_mysql::sink::writer::commit_queue::Work;
+use peer_replication::apply::group::{Group, GroupLimits, Grouper};
+use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq};
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer_replication::job::spec::{JobSpec, MysqlSink};
+use peer_replication::ownership::fence::AcquireRequest;
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::item::{CopyPlan, TxnPart};
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::position::Position;
+use peer_replication::stream::progress::Progress;
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_schema::row::change::Change;
+use peer_schema::row::layout::Row;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 
 use super::job::job_spec;
 use super::schema::TestSchema;
@@ -123,7 +123,9 @@ impl TargetFixture {
         };
         let create_sql = "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL,\n  PRIMARY KEY (`id`)\n) ENGINE=InnoDB AUTO_INCREMENT=7";
         TableSchema {
-            definition: peer::core::schema::TableDefinition::parse(create_sql, "").unwrap().into(),
+            definition: peer_schema::definition::TableDefinition::parse(create_sql, "")
+                .unwrap()
+                .into(),
             ..TableSchema::new(TableName::new(&self.schema.base, "t"), vec![id, Column::new("v", kind)], 1)
         }
     }

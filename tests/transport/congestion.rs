@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use peer::core::ids::NodeId;
-use peer::core::link::congestion::Congestion;
-use peer::core::link::window::send_window;
 use peer::transport::key::ClusterKey;
 use peer::transport::quic::{Windows, configs};
+use peer_replication::ids::NodeId;
+use peer_replication::link::congestion::Congestion;
+use peer_replication::link::window::send_window;
 use quinn_proto::{ClientConfig, Connection, ConnectionHandle, DatagramEvent, Dir, Endpoint, ServerConfig, StreamId};
 
 use crate::support::random::Random;

@@ -3,30 +3,30 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use peer::actors::sink::receiver::{self, ReceiverArgs};
+use peer::actors::sink::window_budget::WindowBudget;
+use peer::actors::source::heartbeat::LatestHeartbeat;
+use peer::actors::source::sender::{self, SenderArgs};
 use peer::config::job::parse_job;
-use peer::core::disposition::Disposition;
-use peer::core::error_code::ErrorCode;
-use peer::core::ids::NodeId;
-use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
-use peer::core::job::status::{DurablePosition, ErrorReport, SentTotals};
-use peer::core::row::change::Change;
-use peer::core::row::layout::Row;
-use peer::core::stream::binlog_position::BinlogPosition;
-use peer::core::stream::item::{Item, TxnPart};
-use peer::core::stream::origin::Origin;
-use peer::core::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
-use peer::core::table::schema::SchemaId;
-use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
-use peer::flow::error::FlowError;
-use peer::flow::sink::meter::SinkMeter;
-use peer::flow::sink::receiver::{self, ReceiverArgs};
-use peer::flow::sink::window_budget::WindowBudget;
-use peer::flow::sink::{ReceivedItem, SinkFeedback};
-use peer::flow::source::channels::{Outgoing, SinkRequests, SourceHeartbeat};
-use peer::flow::source::heartbeat::LatestHeartbeat;
-use peer::flow::source::sender::{self, SenderArgs};
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
+use peer_flow::byte_channel::{ByteReceiver, ByteSender, channel};
+use peer_flow::error::FlowError;
+use peer_flow::sink::meter::SinkMeter;
+use peer_flow::sink::{ReceivedItem, SinkFeedback};
+use peer_flow::source::channels::{Outgoing, SinkRequests, SourceHeartbeat};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::ids::NodeId;
+use peer_replication::job::spec::{Compression, JobSpec, LinkSpec};
+use peer_replication::job::status::{DurablePosition, ErrorReport, SentTotals};
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::item::{Item, TxnPart};
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
+use peer_schema::row::change::Change;
+use peer_schema::row::layout::Row;
+use peer_schema::table::schema::SchemaId;
 use support::endpoint::wire;
 use support::wait::until_async;
 use tokio::sync::watch;
@@ -505,8 +505,8 @@ async fn source_learns_the_committed_position() {
     let set = TransactionSet::parse(&format!("{UUID}:1-7")).expect("a set");
     link.send(txn(7, Vec::new())).await;
     link.apply().await.expect("an item");
-    link.meter.committed(peer::flow::sink::meter::Committed {
-        seq: peer::core::ids::Seq(3),
+    link.meter.committed(peer_flow::sink::meter::Committed {
+        seq: peer_replication::ids::Seq(3),
         added: &set,
         durable: &set.clone().into(),
         transactions: 1,

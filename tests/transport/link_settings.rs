@@ -10,15 +10,14 @@ use peer::config::cluster::parse_cluster;
 use peer::config::flags::Overrides;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
-use peer::wire::frame::{DATA_PIECE, Frame};
-use peer::wire::message::StreamKind;
+use peer::transport::message::StreamKind;
+use peer_replication::wire::frame::{DATA_PIECE, Frame};
+use support::emulated_link::{EmulatedLink, Line};
+use support::endpoint::bind;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::support;
-
-use support::emulated_link::{EmulatedLink, Line};
-use support::endpoint::bind;
 
 const CONFIG: &str = r#"
 [peer]

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
 use peer::transport::links::Destination;
-use peer::wire::frame::{DATA_PIECE, Frame};
-use peer::wire::message::{Request, Response, StreamKind};
+use peer::transport::message::{Request, Response, StreamKind};
+use peer_replication::wire::frame::{DATA_PIECE, Frame};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

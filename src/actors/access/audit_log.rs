@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen};
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::role::Role;
+use peer_flow::disk::error::StoreError;
+use peer_replication::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
-use crate::core::access::caller::Caller;
-use crate::core::access::role::Role;
-use crate::core::ids::NodeId;
 use crate::store::access_store::AccessStore;
-use crate::store::error::StoreError;
 
 /// Capacity of the queue of entries to write to disk. Senders block while it is full.
 const WAITING_MAX: usize = 256;

@@ -8,6 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen, admit_records};
+use peer_cluster::access::caller::Caller;
+use peer_cluster::access::provenance::Introducer;
+use peer_cluster::access::revocation::RevocationList;
+use peer_cluster::access::token::{TokenRecord, TokenTable};
+use peer_cluster::membership::member::{MemberState, find, name_of};
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
+use peer_replication::wire::json::Json;
+use peer_schema::stable_hash::hex256;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -17,20 +27,10 @@ use crate::actors::access::audit_log::AuditLog;
 use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
 use crate::actors::peer_context::PeerContext;
-use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen, admit_records};
-use crate::core::access::caller::Caller;
-use crate::core::access::provenance::Introducer;
-use crate::core::access::revocation::RevocationList;
-use crate::core::access::token::{TokenRecord, TokenTable};
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::member::{MemberState, find, name_of};
-use crate::core::stable_hash::hex256;
 use crate::gossip::keys::Fact;
 use crate::gossip::view::PeerFacts;
 use crate::transport::links::Destination;
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response, StreamKind};
+use crate::transport::message::{Request, Response, StreamKind};
 
 /// Interval at which this peer compares its state hash with those of the other peers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use peer_cluster::access::revocation::RevocationList;
+use peer_flow::disk::error::StoreError;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
-use crate::core::access::revocation::RevocationList;
 use crate::store::access_store::AccessStore;
-use crate::store::error::StoreError;
 use crate::transport::revocation::RevocationFilter;
 
 /// A handle to the revocation list. All changes to the list go through it, and clones share the same list.

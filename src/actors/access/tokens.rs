@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use peer_cluster::access::token::{TokenError, TokenTable};
+use peer_flow::disk::error::StoreError;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 
-use crate::core::access::token::{TokenError, TokenTable};
 use crate::store::access_store::AccessStore;
-use crate::store::error::StoreError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TokenChangeError {

@@ -1,10 +1,23 @@
-//! Executes the steps of one cut-over, in the order that `core::cutover::machine` prescribes (docs/algorithms/cutover.md).
+//! Executes the steps of one cut-over, in the order that `peer_cluster::cutover::machine` prescribes (docs/algorithms/cutover.md).
 //!
 //! A driver may be dropped at any moment, and a second driver may run concurrently on another peer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::cutover::machine::{CutoverStep, StepOutcome};
+use peer_cluster::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, switch_refused};
+use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_cluster::job_table::register::Register;
+use peer_replication::cutover::failback::failback_name;
+use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemOutcome};
+use peer_replication::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobId, JobName};
+use peer_replication::job::spec::{JobSpec, StartPoint, Task};
+use peer_replication::job::status::SinkStatus;
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -14,19 +27,6 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::actors::verify::runs::SINK_TIMEOUT;
-use crate::core::cutover::failback::failback_name;
-use crate::core::cutover::machine::{CutoverStep, StepOutcome};
-use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply};
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, switch_refused};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobId, JobName};
-use crate::core::inventory::{Inventory, ItemFilter, ItemOutcome};
-use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::register::Register;
-use crate::core::job::spec::{JobSpec, StartPoint, Task};
-use crate::core::job::status::SinkStatus;
-use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
 
 /// Interval at which the sink's status is polled. It is short because applications may be blocked from writing during the wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -12,15 +12,15 @@ pub(crate) mod readiness;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peer_cluster::cutover::state::{Cutover, CutoverPhase};
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_replication::ids::NodeId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::core::cutover::state::{Cutover, CutoverPhase};
-use crate::core::ids::NodeId;
-use crate::core::ownership::first_sync::FirstSync;
 
 /// Interval at which this peer checks for cut-overs whose driving peer has died.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::cutover::state::{Cutover, CutoverPhase};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::register::Register;
+use peer_mysql::cutover::closed_source;
+use peer_mysql::source::binlog::dump_connection::ReaderOptions;
+use peer_replication::cutover::failback::failback_name;
+use peer_replication::cutover::server_command::SourceViolation;
 use tokio::time::sleep;
 use tracing::{debug, error};
 
 use crate::actors::binlog_watch::source_peer;
 use crate::actors::handle::PeerHandle;
-use crate::core::cutover::failback::failback_name;
-use crate::core::cutover::server_command::SourceViolation;
-use crate::core::cutover::state::{Cutover, CutoverPhase};
-use crate::core::job::record::JobRecord;
-use crate::core::job::register::Register;
-use crate::mysql::cutover::closed_source;
-use crate::mysql::source::binlog::dump_connection::ReaderOptions;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

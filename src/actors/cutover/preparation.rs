@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use peer_cluster::cutover::state::{Cutover, switch_refused};
+use peer_replication::cutover::inventory::{Inventory, ItemName, ItemOutcome, ItemResult, definition_result};
+use peer_replication::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::redactable;
+use peer_replication::verify::report::{VerifyReport, VerifyRequest};
+use peer_replication::verify::verdict::Verdict;
+
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::actors::verify::runs;
-use crate::core::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
-use crate::core::cutover::state::{Cutover, switch_refused};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::inventory::{Inventory, ItemName, ItemOutcome, ItemResult, definition_result};
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::redactable::redactable;
-use crate::core::verify::report::{VerifyReport, VerifyRequest};
-use crate::core::verify::verdict::Verdict;
 
 /// The source and the target of a cut-over, as the readiness check found them.
 pub(super) struct ServerPair<'a> {

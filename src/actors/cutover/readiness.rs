@@ -2,27 +2,28 @@
 
 use std::collections::BTreeSet;
 
+use peer_cluster::cutover::state::{Cutover, CutoverOptions, switch_refused};
+use peer_mysql::group_primaries::with_primaries;
+use peer_replication::check::overlap::JobTableInfo;
+use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
+use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
+use peer_replication::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::{JobSpec, StartPoint, Task};
+use peer_replication::job::status::{SinkPhase, SinkStatus};
+use peer_replication::scope::rule::SelectedTable;
+use peer_replication::scope::selection::choose_one;
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_schema::printable::{abbreviated_list, one_line};
+use peer_schema::sql::name::TableName;
+
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::requests::table_plan::job_tables;
-use crate::core::check::overlap::JobTableInfo;
-use crate::core::cutover::failback::{failback, failback_name, is_reversible};
-use crate::core::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey};
-use crate::core::cutover::state::{Cutover, CutoverOptions, switch_refused};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Faults;
-use crate::core::ids::JobName;
-use crate::core::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
-use crate::core::job::database::DatabaseSpec;
-use crate::core::job::spec::{JobSpec, StartPoint, Task};
-use crate::core::job::status::{SinkPhase, SinkStatus};
-use crate::core::printable::{abbreviated_list, one_line};
-use crate::core::scope::rule::SelectedTable;
-use crate::core::scope::selection::choose_one;
-use crate::core::sql::name::TableName;
-use crate::core::stream::transaction_set::{PositionForm, TransactionSet};
-use crate::mysql::group_primaries::with_primaries;
 
 /// Errors that are ignored when the failback job is checked, because they disappear once the forward job is switched. One is the
 /// replication loop that the two jobs would form. The other is a source that is still read-only from an earlier switch.

@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::core::ids::JobName;
-use crate::core::job::failure::{Cause, Move};
-use crate::core::job::merge::{claim_order, merge_moves};
-use crate::core::job::record::Claim;
-use crate::core::redactable::Redactable;
+use peer_cluster::job_table::failure::{Cause, Move};
+use peer_cluster::job_table::merge::{claim_order, merge_moves};
+use peer_cluster::job_table::record::Claim;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobName;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum BackgroundWrite {
@@ -86,11 +85,12 @@ impl BackgroundWrites {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::job_table::failure::{MOVES_MAX, RunId};
+    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::ids::{Epoch, NodeId};
+    use peer_replication::job::status::ErrorReport;
+
     use super::*;
-    use crate::core::error_code::ErrorCode;
-    use crate::core::ids::{Epoch, NodeId};
-    use crate::core::job::failure::{MOVES_MAX, RunId};
-    use crate::core::job::status::ErrorReport;
 
     fn job(name: &str) -> JobName {
         JobName(name.into())

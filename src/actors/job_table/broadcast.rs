@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use peer_replication::ids::JobName;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +19,6 @@ use tracing::debug;
 
 use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
-use crate::core::ids::JobName;
 use crate::gossip::table_sync;
 
 /// Maximum number of queued jobs in one push.

@@ -5,7 +5,7 @@
 //!                                                                                  └────▶ broadcast ─▶ other peers
 //! ```
 //!
-//! A durable write takes milliseconds, so changes wait for the writer in a bounded queue. `core::job` defines which changes are
+//! A durable write takes milliseconds, so changes wait for the writer in a bounded queue. `peer_replication::job` defines which changes are
 //! allowed.
 
 use std::io;
@@ -14,6 +14,11 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::register::RegisterWrite;
+use peer_cluster::record_admission;
+use peer_mysql::group_primaries;
+use peer_replication::ids::{JobName, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -22,12 +27,7 @@ use crate::actors::job_table::broadcast::ChangedJob;
 use crate::actors::job_table::view::TableView;
 use crate::actors::job_table::writer::{ChangeResult, JobTableChange, JobTableError, JobTableRequest, JobTableWriter};
 use crate::actors::ports::Clock;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::record::JobRecord;
-use crate::core::job::register::RegisterWrite;
-use crate::core::record_admission;
 use crate::gossip::table_sync::{BadRecord, SharedJobTable};
-use crate::mysql::group_primaries;
 use crate::store::database::Store;
 
 /// Capacity of the writer's queue. When it is full, operators' commands fail with a request to retry. Background writes
@@ -232,13 +232,14 @@ impl SharedJobTable for JobTable {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::job_table::failure::Cause;
+    use peer_cluster::job_table::merge::current_run;
+    use peer_cluster::job_table::record::{Claim, Dot, HoldKind, SpecEntry};
+    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::ids::{Epoch, Incarnation};
+    use peer_replication::job::status::ErrorReport;
+
     use super::*;
-    use crate::core::error_code::ErrorCode;
-    use crate::core::ids::{Epoch, Incarnation};
-    use crate::core::job::failure::Cause;
-    use crate::core::job::merge::current_run;
-    use crate::core::job::record::{Claim, Dot, HoldKind, SpecEntry};
-    use crate::core::job::status::ErrorReport;
 
     fn name(number: usize) -> JobName {
         JobName(format!("job-{number}"))

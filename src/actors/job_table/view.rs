@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use crate::core::access::caller::Caller;
-use crate::core::alert::incident::Incident;
-use crate::core::alert::settings::AlertPolicy;
-use crate::core::ids::JobName;
-use crate::core::job::database::GROUP_PREFIX;
-use crate::core::job::database_group::DatabaseGroup;
-use crate::core::job::merge::{hash, table_hash};
-use crate::core::job::record::JobRecord;
-use crate::core::job::register::Register;
+use peer_cluster::access::caller::Caller;
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::alert::settings::AlertPolicy;
+use peer_cluster::job_table::database_group::DatabaseGroup;
+use peer_cluster::job_table::merge::{hash, table_hash};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::register::Register;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::GROUP_PREFIX;
 
 /// All records that this peer knows, including the tombstones of purged jobs.
 #[derive(Clone, Debug, Default)]

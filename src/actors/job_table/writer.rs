@@ -1,4 +1,4 @@
-//! The only thread that changes the job table. It applies the rules in `core::job`, writes to `store`, and publishes a new
+//! The only thread that changes the job table. It applies the rules in `peer_replication::job`, writes to `store`, and publishes a new
 //! snapshot.
 //!
 //! `JobTable` sends it changes through a bounded queue. A change is acknowledged and published only once it is on disk; queued
@@ -13,30 +13,29 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::cutover::state::Cutover;
+use peer_cluster::job_table::failure::{Cause, Move};
+use peer_cluster::job_table::merge::merge;
+use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResult};
+use peer_cluster::job_table::record::{Claim, HoldKind, JobRecord};
+use peer_cluster::job_table::register::{Register, RegisterWrite};
+use peer_cluster::mirror::mirror;
+use peer_flow::disk::error::StoreError;
+use peer_mysql::group_primaries;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{ClusterId, JobInstanceId, JobName};
+use peer_replication::job::setting::Setting;
+use peer_replication::job::spec::{ChosenPeer, Task};
+use peer_replication::stream::transaction_set::TransactionId;
+use peer_schema::sql::name::TableName;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
 
 use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrites};
 use crate::actors::job_table::broadcast::ChangedJob;
 use crate::actors::job_table::view::TableView;
-use crate::core::alert::incident::Incident;
-use crate::core::cutover::state::Cutover;
-use crate::core::ids::{ClusterId, JobInstanceId, JobName};
-use crate::core::job::failure::{Cause, Move};
-use crate::core::job::merge::merge;
-use crate::core::job::operations;
-use crate::core::job::operations::{Actor, OperationError, WriteResult};
-use crate::core::job::record::{Claim, HoldKind, JobRecord};
-use crate::core::job::register::{Register, RegisterWrite};
-use crate::core::job::setting::Setting;
-use crate::core::job::spec::{ChosenPeer, Task};
-use crate::core::mirror::mirror;
-use crate::core::redactable::Redactable;
-use crate::core::sql::name::TableName;
-use crate::core::stream::transaction_set::TransactionId;
-use crate::mysql::group_primaries;
 use crate::store::database::Store;
-use crate::store::error::StoreError;
 
 /// Retry interval for background writes after a disk error.
 const RETRY: Duration = Duration::from_secs(1);
@@ -88,7 +87,7 @@ pub enum JobTableChange {
 
 #[derive(Debug, thiserror::Error)]
 pub enum JobTableError {
-    /// The change violates a rule in `core::job`.
+    /// The change violates a rule in `peer_replication::job`.
     #[error(transparent)]
     Refused(#[from] OperationError),
     #[error(transparent)]
@@ -393,12 +392,12 @@ impl Batch {
 mod tests {
     use std::sync::mpsc::sync_channel;
 
+    use peer_cluster::alert::rule::AlertRule;
+    use peer_cluster::alert::subject::AlertSubject;
+    use peer_replication::ids::{Incarnation, NodeId};
     use serde_json::json;
 
     use super::*;
-    use crate::core::alert::rule::AlertRule;
-    use crate::core::alert::subject::AlertSubject;
-    use crate::core::ids::{Incarnation, NodeId};
 
     fn order(name: &str, change: JobTableChange) -> (JobTableRequest, oneshot::Receiver<ChangeResult>) {
         let (reply, answer) = oneshot::channel();

@@ -6,32 +6,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::check::other_jobs::PrecedingJobs;
+use peer_cluster::job_table::failure::{Cause, Move, RunId};
+use peer_cluster::job_table::merge::{EffectiveState, RunSpec, current_run, effective, moves_of};
+use peer_cluster::job_table::record::{Claim, Dot, JobRecord};
+use peer_cluster::job_table::register::Register;
+use peer_cluster::job_table::task_report::RetryReport;
+use peer_cluster::membership::member::Roster;
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::ownership::nomination::Nomination;
+use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
+use peer_cluster::ownership::retry::RetryStatus;
+use peer_cluster::placement::explanation::{Explanation, Explanations};
+use peer_cluster::placement::ranking::{RankContext, Ranking, rank_with};
+use peer_cluster::placement::summary::JobRankings;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Epoch, JobId, JobInstanceId, NodeId};
+use peer_replication::job::resolve_request::ResolveRequest;
+use peer_replication::job::spec::{JobSpec, SinkSpec, Task};
+use peer_replication::job::status::ErrorReport;
+use peer_replication::job::update_plan::restart_fields;
+use peer_replication::serialization::stored_json::canonical_json;
+use peer_schema::stable_hash::hash64;
+
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::job_table::view::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
-use crate::core::check::other_jobs::PrecedingJobs;
-use crate::core::ids::{Epoch, JobId, JobInstanceId, NodeId};
-use crate::core::job::failure::{Cause, Move, RunId};
-use crate::core::job::merge::{EffectiveState, RunSpec, current_run, effective, moves_of};
-use crate::core::job::record::{Claim, Dot, JobRecord};
-use crate::core::job::register::Register;
-use crate::core::job::resolve_request::ResolveRequest;
-use crate::core::job::spec::{JobSpec, SinkSpec, Task};
-use crate::core::job::status::ErrorReport;
-use crate::core::job::stored_json::canonical_json;
-use crate::core::job::task_report::RetryReport;
-use crate::core::job::update_plan::restart_fields;
-use crate::core::member::Roster;
-use crate::core::ownership::first_sync::FirstSync;
-use crate::core::ownership::nomination::Nomination;
-use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
-use crate::core::ownership::retry::RetryStatus;
-use crate::core::placement::explanation::{Explanation, Explanations};
-use crate::core::placement::ranking::{RankContext, Ranking, rank_with};
-use crate::core::placement::summary::JobRankings;
-use crate::core::redactable::Redactable;
-use crate::core::stable_hash::hash64;
 use crate::gossip::keys::Departure;
 use crate::gossip::view::PeerFacts;
 
@@ -390,14 +391,14 @@ fn retry_report(peer: &str, standing: RetryStatus, is_trying: bool, error: &Erro
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::job_table::operations::{self, Actor, WriteResult};
+    use peer_cluster::membership::member::Member;
+    use peer_replication::diagnostic::disposition::Disposition;
+    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::ids::JobName;
     use serde_json::json;
 
     use super::*;
-    use crate::core::disposition::Disposition;
-    use crate::core::error_code::ErrorCode;
-    use crate::core::ids::JobName;
-    use crate::core::job::operations::{self, Actor, WriteResult};
-    use crate::core::member::Member;
 
     fn node(name: &str) -> NodeId {
         NodeId(name.into())
@@ -602,7 +603,7 @@ mod tests {
         let clock = Clock::new(|| std::time::UNIX_EPOCH + Duration::from_secs(86_400));
         let error = ErrorReport {
             at: String::new(),
-            class: crate::core::disposition::Disposition::Retry,
+            class: peer_replication::diagnostic::disposition::Disposition::Retry,
             ..ErrorReport::fatal(ErrorCode::StatementRefused, "too many", "")
         };
         let standing = RetryStatus {

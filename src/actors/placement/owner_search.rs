@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
+use peer_cluster::ownership::nomination::{PING_TIMEOUT, PROTECTION};
+use peer_replication::ids::{JobId, JobInstanceId, NodeId};
+use peer_replication::job::spec::SinkSpec;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
-use crate::core::ids::{JobId, JobInstanceId, NodeId};
-use crate::core::job::spec::SinkSpec;
-use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
-use crate::wire::message::Request;
+use crate::transport::message::Request;
 
 pub(crate) struct Search {
     pub job: JobId,

@@ -7,6 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use peer_cluster::membership::member::Roster;
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::ownership::nomination::TICK;
+use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Incarnation, JobId, JobName, NodeId};
+use peer_replication::job::status::ErrorReport;
+use peer_replication::redactable;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -21,14 +30,6 @@ use crate::actors::placement::owner_search::{self, Search};
 use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::ports::Ports;
 use crate::actors::tasks::message::TasksMsg;
-use crate::core::disposition::Disposition;
-use crate::core::ids::{Incarnation, JobId, JobName, NodeId};
-use crate::core::job::status::ErrorReport;
-use crate::core::member::Roster;
-use crate::core::ownership::first_sync::FirstSync;
-use crate::core::ownership::nomination::TICK;
-use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent};
-use crate::core::redactable::{Redactable, redactable};
 
 pub(crate) struct PlacementArgs {
     pub me: PeerContext,

@@ -2,12 +2,19 @@
 //! `attr.reach.<host:port>` answer.
 //!
 //! `node` starts it. It finds the databases in the job table. Each probe connects, logs in with the job's account, and runs one
-//! short query. `core::placement::reach` decides what to probe and when, and what to publish.
+//! short query. `peer_cluster::placement::reach` decides what to probe and when, and what to publish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::job_table::merge::{EffectiveState, effective};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
+use peer_flow::join::unwrap_join;
+use peer_flow::login::credentials;
+use peer_flow::timer::ticker;
+use peer_replication::ids::JobName;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
@@ -17,14 +24,7 @@ use tracing::{debug, warn};
 use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
-use crate::core::ids::JobName;
-use crate::core::job::merge::{EffectiveState, effective};
-use crate::core::job::record::JobRecord;
-use crate::core::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
-use crate::flow::credentials;
-use crate::flow::join::unwrap_join;
 use crate::gossip::keys::Fact;
-use crate::timer::ticker;
 
 /// Interval at which the job table is checked and due probes are started. A job with a reach constraint cannot start until its
 /// databases have been probed, so a shorter interval starts such jobs sooner.

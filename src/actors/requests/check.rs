@@ -9,27 +9,27 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesOrdered;
+use peer_cluster::check::cluster::{self, ProbeResult};
+use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_cluster::membership::member::{Member, find, name_of, require_link};
+use peer_cluster::placement::ranking::rank;
+use peer_cluster::placement::summary::JobRankings;
+use peer_mysql::source::binlog::dump_connection::{replica_uuid, server_id};
+use peer_replication::check::finding::Finding;
+use peer_replication::check::report::{
+    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
+};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Incarnation, JobId, NodeId};
+use peer_replication::job::database::address;
+use peer_replication::job::spec::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::check_request::{INSPECTION_TIMEOUT, PEERS_TO_ASK_MAX, REACH_TIMEOUT, ask, require_connected};
 use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
-use crate::core::check::cluster::{self, ProbeResult};
-use crate::core::check::finding::Finding;
-use crate::core::check::report::{
-    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
-};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{Incarnation, JobId, NodeId};
-use crate::core::job::database::address;
-use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::member::{Member, find, name_of, require_link};
-use crate::core::placement::ranking::rank;
-use crate::core::placement::summary::JobRankings;
-use crate::core::redactable::Redactable;
-use crate::mysql::source::binlog::dump_connection::{replica_uuid, server_id};
 
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {

@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
+use peer_cluster::placement::ranking::{Outcome, rank};
+use peer_cluster::placement::reach::ServerLogin;
+use peer_mysql::{credentials, login, preflight};
+use peer_replication::check::report::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
+use peer_replication::ids::NodeId;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::wire::json::Json;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
-use crate::core::check::report::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
-use crate::core::ids::NodeId;
-use crate::core::job::database::DatabaseSpec;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::placement::ranking::{Outcome, rank};
-use crate::core::placement::reach::ServerLogin;
-use crate::mysql::{credentials, login, preflight};
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Maximum number of peers that test their connection to the databases. This peer is always included. A higher limit covers more
 /// of a large cluster, but causes more logins.

@@ -1,7 +1,7 @@
 //! Leader elections for `peer cluster elect`, decided by a majority of the peers. This module proposes each candidate's request
 //! (a step) to the other peers, and votes on their proposals.
 //!
-//! The rules are in `core::election::paxos`. Peers keep no session state for a candidate, so a candidate may contact any peer.
+//! The rules are in `peer_cluster::election::paxos`. Peers keep no session state for a candidate, so a candidate may contact any peer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,21 +10,21 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use peer_cluster::election::paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
+use peer_cluster::election::queue::{CandidateStep, ElectionQueue};
+use peer_cluster::membership::member::MemberState;
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
+use peer_replication::wire::json::Json;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::ports::Ports;
-use crate::core::election::paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
-use crate::core::election::queue::{CandidateStep, ElectionQueue};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::member::MemberState;
-use crate::core::ownership::first_sync::FirstSync;
 use crate::store::{Store, election_store};
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Timeout for a voter's response, and also the total time for which a step is retried.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);

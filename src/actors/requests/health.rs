@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use peer_cluster::alert::health::{ClusterHealth, PeerHealth};
+use peer_cluster::membership::member::Member;
 
 use crate::actors::handle::PeerHandle;
-use crate::core::alert::health::{ClusterHealth, PeerHealth};
-use crate::core::member::Member;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Timeout for a peer's health response. If it is too short, a busy peer is considered dead, so another peer also sends its alert
 /// notifications. If it is too long, other peers are slow to take over the notifications of a dead peer.

@@ -1,10 +1,23 @@
 //! Finds other jobs that write to the same tables as a given job. The lookup uses this peer's job table. For `peer plan`, a peer
 //! near the target also queries the target itself.
 //!
-//! Used by `peer plan` and `check`. The lookup is read-only and has a timeout. `core::check::overlap` evaluates the result.
+//! Used by `peer plan` and `check`. The lookup is read-only and has a timeout. `peer_replication::check::overlap` evaluates the result.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use peer_cluster::check::other_jobs::{guard_context, other_job};
+use peer_cluster::job_table::database_group::unknown_group;
+use peer_cluster::job_table::record::JobRecord;
+use peer_mysql::group_primaries::with_primaries;
+use peer_replication::check::circular::{self, OtherJob, Ring};
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
+use peer_replication::check::report::{CheckPart, CheckRequest};
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::pair;
+use peer_replication::job::spec::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::table::JobTable;
@@ -12,18 +25,6 @@ use crate::actors::job_table::view::TableView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::request_work;
 use crate::actors::requests::check_request::{self, require_connected};
-use crate::core::check::circular::{self, OtherJob, Ring};
-use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::other_jobs::{guard_context, other_job};
-use crate::core::check::overlap::{self, JobTableInfo, OverlappingTable};
-use crate::core::check::report::{CheckPart, CheckRequest};
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::database_group::unknown_group;
-use crate::core::job::pair;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::mysql::group_primaries::with_primaries;
 
 /// Timeout for inspecting the target through a peer. This timeout and the one for inspecting the source add up to less than the
 /// 10 s command timeout.

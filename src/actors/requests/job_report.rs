@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peer_cluster::job_table::task_report::TaskReport;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::stream::retention::BinlogReport;
 use ractor::ActorRef;
 use ractor::rpc::CallResult;
 use tokio::sync::watch;
@@ -11,12 +16,7 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::tasks::message::TasksMsg;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::task_report::TaskReport;
-use crate::core::stream::retention::BinlogReport;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Timeout for the report from a job's owner. After a timeout, the job's status is shown as unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

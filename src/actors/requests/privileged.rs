@@ -4,20 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::access::audit::AuditEntry;
+use peer_cluster::access::caller::Caller;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::membership::member::name_of;
+use peer_replication::check::report::CheckPart;
+use peer_replication::cutover::server_command::ServerCommand;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::spec::JobSpec;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
-use crate::core::access::audit::AuditEntry;
-use crate::core::access::caller::Caller;
-use crate::core::check::report::CheckPart;
-use crate::core::cutover::server_command::ServerCommand;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::member::name_of;
-use crate::wire::message::Request;
+use crate::transport::message::Request;
 
 /// How long a request waits for an unknown job to appear in this peer's job table.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,23 +5,23 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use peer_cluster::cutover::state::Cutover;
+use peer_cluster::membership::member::name_of;
+use peer_cluster::placement::ranking::{Outcome, rank};
+use peer_mysql::source::replica_set::ReplicaSet;
+use peer_mysql::{credentials, cutover};
+use peer_replication::cutover::server_command::{ServerCommand, ServerReply};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::secret::secret_policy::SecretUse;
+use peer_replication::wire::json::Json;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::privileged;
-use crate::core::access::secret_policy::SecretUse;
-use crate::core::cutover::server_command::{ServerCommand, ServerReply};
-use crate::core::cutover::state::Cutover;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::member::name_of;
-use crate::core::placement::ranking::{Outcome, rank};
-use crate::mysql::source::replica_set::ReplicaSet;
-use crate::mysql::{credentials, cutover};
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Maximum number of peers that try to reach a server concurrently.
 const PEERS_TO_ASK_MAX: usize = 16;

@@ -4,20 +4,20 @@
 
 use std::time::Duration;
 
+use peer_cluster::membership::member::name_of;
+use peer_cluster::placement::summary::JobRankings;
+use peer_mysql::stages::prerequisites;
+use peer_replication::check::overlap::JobTableInfo;
+use peer_replication::check::table_plan::TablesPlan;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::wire::json::Json;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
-use crate::core::check::overlap::JobTableInfo;
-use crate::core::check::table_plan::TablesPlan;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::member::name_of;
-use crate::core::placement::summary::JobRankings;
-use crate::mysql::stages::prerequisites;
-use crate::wire::json::Json;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Timeout for listing the tables through the source's peer. Below the 10 s command timeout.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(6);

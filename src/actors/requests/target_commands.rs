@@ -6,19 +6,19 @@
 use std::future::Future;
 use std::time::Duration;
 
+use peer_cluster::job_table::record::{Claim, JobRecord};
+use peer_flow::sink::OwnershipStore;
+use peer_mysql::error::Error;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{JobId, JobInstanceId};
+use peer_replication::job::spec::SinkSpec;
+use peer_replication::ownership::fence::{EvictedOwner, FenceRow};
 use tokio::time::{sleep, timeout};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::actors::targets::TargetOwnership;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobId, JobInstanceId};
-use crate::core::job::record::{Claim, JobRecord};
-use crate::core::job::spec::SinkSpec;
-use crate::core::ownership::fence::{EvictedOwner, FenceRow};
-use crate::flow::sink::OwnershipStore;
-use crate::mysql::error::Error;
 
 /// Timeout for a command on the target. It leaves time for the job table writes within the 10 s command timeout. The timeout can
 /// be exceeded if the old owner's session has a large transaction to roll back when it is killed. The command must then be

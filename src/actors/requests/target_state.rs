@@ -5,19 +5,19 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::placement::summary::JobRankings;
+use peer_flow::sink::OwnershipStore;
+use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::spec::JobSpec;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
-use crate::core::apply::conflict::TargetInspection;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::placement::summary::JobRankings;
-use crate::core::redactable::Redactable;
-use crate::flow::sink::OwnershipStore;
-use crate::wire::message::{Request, Response};
+use crate::transport::message::{Request, Response};
 
 /// Timeout for inspecting the target. It is well below the 10 s command timeout, to leave time for asking other peers if the
 /// target is unreachable from here.

@@ -1,6 +1,6 @@
 //! The root of the supervision tree. Every long-lived loop and actor of a peer is one of its components.
 //!
-//! When a component panics or returns, the failure is logged and counted, and `core::supervision` decides whether to restart it.
+//! When a component panics or returns, the failure is logged and counted, and `peer_cluster::supervision` decides whether to restart it.
 //! If it cannot be restarted, `node` shuts the peer down with an error. Source and sink tasks are supervised by the `tasks` actor
 //! instead, so their failures never reach the root.
 
@@ -11,14 +11,14 @@ mod root;
 use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
+use peer_cluster::supervision::{ComponentState, PeerStage, Readiness};
+use peer_flow::metrics::COMPONENT_FAILURES;
+use peer_replication::ids::JobName;
 use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::supervisor::root::{Root, RootMsg, Supervised};
-use crate::core::ids::JobName;
-use crate::core::supervision::{ComponentState, PeerStage, Readiness};
-use crate::telemetry::metrics::COMPONENT_FAILURES;
 
 #[derive(Clone)]
 pub(crate) struct Supervisor {

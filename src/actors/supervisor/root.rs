@@ -10,8 +10,8 @@ use tracing::{error, info};
 
 #[cfg(debug_assertions)]
 use crate::actors::supervisor::fault_injection;
-use crate::core::supervision::{ComponentState, FailureStreak, PeerStage, Readiness};
-use crate::telemetry::metrics::COMPONENT_FAILURES;
+use peer_cluster::supervision::{ComponentState, FailureStreak, PeerStage, Readiness};
+use peer_flow::metrics::COMPONENT_FAILURES;
 
 type StartLoop = Box<dyn FnMut() -> BoxFuture<'static, ()> + Send>;
 

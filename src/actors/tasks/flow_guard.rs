@@ -5,11 +5,10 @@
 use std::future::Future;
 use std::time::Duration;
 
+use peer_flow::error::FlowError;
+use peer_replication::diagnostic::redactable::Redactable;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
-
-use crate::core::redactable::Redactable;
-use crate::flow::error::FlowError;
 
 /// How long a cancelled flow may take to finish its current commit and release the fence.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);

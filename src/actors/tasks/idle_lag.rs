@@ -1,14 +1,14 @@
 //! Reports the lag of jobs that are not running in `/metrics`. For such a job, the lag is the age of the target's data.
 //!
-//! `tasks` updates it each second. A running sink reports its own lag (`flow::sink::series`). For any other job, the peer that
+//! `tasks` updates it each second. A running sink reports its own lag (`peer_flow::sink::series`). For any other job, the peer that
 //! last ran its sink computes the lag from the job table, so that an alert on the lag still fires.
 
 use std::collections::BTreeMap;
 
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::record::JobRecord;
-use crate::flow::sink::series::task_label;
-use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
+use peer_cluster::job_table::record::JobRecord;
+use peer_flow::metrics::{APPLIER_LAG, GaugeGuard};
+use peer_flow::sink::series::task_label;
+use peer_replication::ids::{JobName, NodeId};
 
 /// One gauge for each job that is not running and last ran here.
 #[derive(Default)]
@@ -47,10 +47,11 @@ fn idle_lag_ms(record: &JobRecord, me: &NodeId, now_ms: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::job_table::record::{Claim, LastProgress};
+    use peer_flow::metrics::Metrics;
+    use peer_replication::ids::Incarnation;
+
     use super::*;
-    use crate::core::ids::Incarnation;
-    use crate::core::job::record::{Claim, LastProgress};
-    use crate::telemetry::metrics::Metrics;
 
     #[test]
     fn stopped_job_lag_grows_on_last_owner() {

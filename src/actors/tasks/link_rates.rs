@@ -61,8 +61,9 @@ impl LinkRates {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::link::congestion::Congestion;
+
     use super::*;
-    use crate::core::link::congestion::Congestion;
 
     fn capped(rate_bytes: u64) -> LinkLimit {
         LinkLimit {

@@ -5,6 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::job_table::record::{Claim, Dot, FirstCommit, LastProgress};
+use peer_cluster::job_table::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
+use peer_cluster::membership::member::name_of;
+use peer_cluster::ownership::nomination::PROTECTION;
+use peer_flow::error::FlowError;
+use peer_flow::metrics::TASK_RESTARTS;
+use peer_mysql::sink::target_server::TargetServers;
+use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::status::{ErrorReport, SinkPhase, SinkStatus};
+use peer_replication::ownership::fence::AcquireRequest;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -12,23 +23,12 @@ use tracing::info;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
+use crate::actors::sink::args::{SinkArgs, SinkEvent};
 use crate::actors::targets;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_monitor};
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
-use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
-use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus};
-use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
-use crate::core::member::name_of;
-use crate::core::ownership::fence::AcquireRequest;
-use crate::core::ownership::nomination::PROTECTION;
-use crate::flow::error::FlowError;
-use crate::flow::sink::args::{SinkArgs, SinkEvent};
 use crate::gossip::keys::{Fact, TaskFact};
-use crate::mysql::sink::target_server::TargetServers;
-use crate::telemetry::metrics::TASK_RESTARTS;
 
 /// Capacity of a sink flow's event queue. A flow sends only a few events each time it runs.
 const SINK_EVENTS_MAX: usize = 16;

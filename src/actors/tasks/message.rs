@@ -2,22 +2,22 @@
 //!
 //! Messages carry only commands, events and summaries. Row data never passes through an actor mailbox.
 
+use peer_cluster::check::other_jobs::PrecedingJobs;
+use peer_cluster::job_table::record::{Claim, Dot, FirstCommit, LastProgress};
+use peer_cluster::job_table::task_report::TaskReport;
+use peer_flow::error::FlowError;
+use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
+use peer_replication::job::resolve_request::ResolveRequest;
+use peer_replication::job::skip::Skips;
+use peer_replication::job::spec::{JobSpec, SinkSpec};
+use peer_replication::job::status::SourceStatus;
 use ractor::{ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
-use crate::core::check::other_jobs::PrecedingJobs;
-use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
-use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
-use crate::core::job::resolve_request::ResolveRequest;
-use crate::core::job::skip::Skips;
-use crate::core::job::spec::{JobSpec, SinkSpec};
-use crate::core::job::status::SourceStatus;
-use crate::core::job::task_report::TaskReport;
-use crate::flow::error::FlowError;
-use crate::flow::sink::args::SinkEvent;
-use crate::flow::source::task::SourceArgs;
+use crate::actors::sink::args::SinkEvent;
+use crate::actors::source::task::SourceArgs;
 use crate::gossip::Departure;
 
 /// Identifies the subscription that a source task serves. A subscription with a greater id for the same job replaces the task.

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use itertools::Itertools;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::membership::member::{Roster, find};
+use peer_cluster::placement::ranking::{Outcome, RankContext, rank_with};
+use peer_replication::ids::NodeId;
+use peer_replication::job::spec::{JobSpec, Task};
 use tokio::sync::watch;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::job_table::view::TableView;
-use crate::core::ids::NodeId;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::member::{Roster, find};
-use crate::core::placement::ranking::{Outcome, RankContext, rank_with};
-use crate::flow::sink::args::{ChooseSource, SourceMonitor, SourcePeer};
+use crate::actors::sink::args::{ChooseSource, SourceMonitor, SourcePeer};
 
 /// Returns a function that chooses the highest-ranked eligible peer for the job's current spec. Peers in its `avoid` argument
 /// rank last.
@@ -106,12 +106,12 @@ mod tests {
     use std::net::SocketAddr;
 
     use futures_util::FutureExt;
+    use peer_cluster::fixtures::member;
+    use peer_cluster::membership::member::Member;
+    use peer_replication::fixtures::spec;
+    use peer_replication::ids::Generation;
 
     use super::*;
-    use crate::core::health::fixtures::member;
-    use crate::core::ids::Generation;
-    use crate::core::job::fixtures::spec;
-    use crate::core::member::Member;
 
     fn text(datacenters: &[&str]) -> Arc<JobSpec> {
         let datacenters = datacenters.iter().map(|name| (*name).to_owned()).collect();

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
+use peer_flow::sink::OwnershipStore;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::spec::SinkSpec;
+use peer_replication::ownership::fence::AcquireRequest;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::actors::targets::TargetOwnership;
-use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::SinkSpec;
-use crate::core::ownership::fence::AcquireRequest;
-use crate::flow::sink::OwnershipStore;
 
 /// Timeout for cleaning up one target.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,13 +3,13 @@
 //! `tasks` starts these actors. They do not handle rows, fences or placement.
 
 use futures_util::future::BoxFuture;
+use peer_flow::error::FlowError;
+use peer_replication::ids::JobId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::tasks::flow_guard::FlowGuard;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
-use crate::core::ids::JobId;
-use crate::flow::error::FlowError;
 
 pub(crate) enum TaskActorMsg {
     /// From `tasks`: stop the flow. A sink first finishes the current commit and releases the fence.

@@ -7,6 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use peer_cluster::job_table::record::{Claim, Dot};
+use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::membership::member::TaskCounts;
+use peer_flow::error::FlowError;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{JobId, JobName};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::job::status::SourceStatus;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,22 +26,13 @@ use crate::actors::job_table::background_write::BackgroundWrite;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
+use crate::actors::sink::args::SinkEvent;
+use crate::actors::source::task::{self, SourceArgs};
 use crate::actors::tasks::idle_lag::IdleLagGauges;
 use crate::actors::tasks::local_sink::LocalSink;
 use crate::actors::tasks::message::{StartSink, SubscriptionId, TasksMsg};
 use crate::actors::tasks::target_cleanup::clean_target;
 use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
-use crate::core::disposition::Disposition;
-use crate::core::ids::{JobId, JobName};
-use crate::core::job::record::{Claim, Dot};
-use crate::core::job::spec::JobSpec;
-use crate::core::job::status::SourceStatus;
-use crate::core::job::task_report::TaskReport;
-use crate::core::member::TaskCounts;
-use crate::core::redactable::Redactable;
-use crate::flow::error::FlowError;
-use crate::flow::sink::args::SinkEvent;
-use crate::flow::source::task::{self, SourceArgs};
 use crate::gossip::keys::{Departure, Fact};
 
 /// Interval at which task status changes are published by gossip. A shorter interval keeps `peer jobs` on other peers more

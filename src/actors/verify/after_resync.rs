@@ -2,6 +2,13 @@
 
 use std::time::Duration;
 
+use peer_mysql::credentials;
+use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::verify::comparison;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobId;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::verify::report::{VerifyReport, VerifyRequest};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
@@ -9,13 +16,6 @@ use tracing::warn;
 use crate::actors::handle::PeerHandle;
 use crate::actors::verify::findings;
 use crate::actors::verify::runs::{begin, streaming_args};
-use crate::core::ids::JobId;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::redactable::Redactable;
-use crate::core::verify::report::{VerifyReport, VerifyRequest};
-use crate::mysql::credentials;
-use crate::mysql::sink::ownership::store::Ownership;
-use crate::mysql::verify::comparison;
 
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 

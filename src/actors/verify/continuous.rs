@@ -2,7 +2,7 @@
 //!
 //! Changed rows are compared a few seconds after the change, and all rows are compared repeatedly within the configured period.
 //! Both comparisons are limited to the row rate configured in `[verify]`. Their results reach the job's status through
-//! `flow::sink::verify_feed`. The progress of the full comparison is stored on the target, so that another peer can resume it
+//! `peer_flow::sink::verify_feed`. The progress of the full comparison is stored on the target, so that another peer can resume it
 //! after the sink moves.
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,6 +10,24 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_flow::error::FlowError;
+use peer_flow::timer::ticker;
+use peer_mysql::credentials;
+use peer_mysql::sink::ownership::store::{Ownership, ReportKind};
+use peer_mysql::verify::comparison::differences::key_text;
+use peer_mysql::verify::comparison::{self, VerifyArgs};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobId;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::stream::progress::CopyRow;
+use peer_replication::verify::continuous::{
+    ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
+};
+use peer_replication::verify::recent_changes::source_keys;
+use peer_replication::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
+use peer_schema::row::change::Key;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -20,24 +38,6 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
 use crate::actors::verify::runs::{begin, compare_all, spec_of, streaming_args};
 use crate::actors::verify::{after_resync, findings};
-use crate::core::ids::JobId;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::redactable::Redactable;
-use crate::core::row::change::Key;
-use crate::core::sql::name::TableName;
-use crate::core::stream::progress::CopyRow;
-use crate::core::table::schema::TableSchema;
-use crate::core::verify::continuous::{
-    ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
-};
-use crate::core::verify::recent_changes::source_keys;
-use crate::core::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
-use crate::flow::error::FlowError;
-use crate::mysql::credentials;
-use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
-use crate::mysql::verify::comparison::differences::key_text;
-use crate::mysql::verify::comparison::{self, VerifyArgs};
-use crate::timer::ticker;
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

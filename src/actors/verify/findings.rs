@@ -1,13 +1,13 @@
 //! Keeps the open findings of comparisons in the job table. Only the peer that compares a job writes them.
 
+use peer_cluster::alert::open_findings::OpenFindings;
+use peer_cluster::job_table::register::Register;
+use peer_replication::ids::JobId;
+use peer_replication::scope::job_scope::JobScope;
+use peer_replication::verify::report::VerifyReport;
 use tracing::warn;
 
 use crate::actors::handle::PeerHandle;
-use crate::core::alert::open_findings::OpenFindings;
-use crate::core::ids::JobId;
-use crate::core::job::register::Register;
-use crate::core::scope::job_scope::JobScope;
-use crate::core::verify::report::VerifyReport;
 
 pub(super) fn current(peer: &PeerHandle, job: &JobId) -> OpenFindings {
     peer.record(&job.name)

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_flow::error::FlowError;
+use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::verify::comparison::{self, VerifyArgs};
+use peer_replication::ids::JobId;
+use peer_replication::verify::report::{TableResult, VerifyReport};
+use peer_replication::verify::verdict::Verdict;
+use peer_schema::sql::name::TableName;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::verify::findings;
-use crate::core::ids::JobId;
-use crate::core::sql::name::TableName;
-use crate::core::verify::report::{TableResult, VerifyReport};
-use crate::core::verify::verdict::Verdict;
-use crate::flow::error::FlowError;
-use crate::mysql::sink::ownership::store::Ownership;
-use crate::mysql::verify::comparison::{self, VerifyArgs};
 
 const TABLE_GONE: FlowError = FlowError::Ended("the target was being repaired, because a table has left the job");
 

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_mysql::verify::digester_pool::DigesterPool;
+use peer_replication::ids::JobId;
+use peer_replication::verify::report::VerifyReport;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-use crate::core::ids::JobId;
-use crate::core::verify::report::VerifyReport;
-use crate::mysql::verify::digester_pool::DigesterPool;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 

@@ -15,6 +15,12 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -34,12 +40,6 @@ use crate::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use crate::commands::job_change::live_job;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, RequestContext};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::spec::JobSpec;
 use crate::dtle::REVERSE_SUFFIX;
 
 const VALIDATE_PATH: &str = "/v1/validate/job";

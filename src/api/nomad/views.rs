@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use peer_cluster::access::caller::Caller;
+use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::membership::member::{Member, MemberState};
+use peer_cluster::placement::ranking::Ranking;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::job_file::JobFile;
+use peer_replication::job::spec::Task;
+use peer_replication::text::wall_time;
+use peer_schema::stable_hash::uuid_of;
 use serde_json::{Map, Value, json};
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::view::TableView;
-use crate::core::access::caller::Caller;
-use crate::core::health::summary::{Desired, JobPhase, JobSummary};
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::job_file::JobFile;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::Task;
-use crate::core::member::{Member, MemberState};
-use crate::core::placement::ranking::Ranking;
-use crate::core::stable_hash::uuid_of;
-use crate::core::wall_time;
 use crate::dtle;
 
 const TASKS: [Task; 2] = [Task::Source, Task::Sink];

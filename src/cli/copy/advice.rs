@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use itertools::Itertools;
+use peer_mysql::error::Error;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
 use regex::Regex;
 
 use crate::commands::error::CommandError;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::mysql::error::Error;
 
 const EXISTING_TABLES: &str = "to send only the rows that differ, add --existing-table sync; to replace the tables on the target, \
     add --existing-table drop; to keep their definitions and replace only the rows, add --existing-table truncate";

@@ -2,6 +2,18 @@
 
 use std::collections::HashSet;
 
+use peer_mysql::error::Error;
+use peer_mysql::meta_schema::TARGET_NAME;
+use peer_mysql::schema::inspect;
+use peer_mysql::session::Session;
+use peer_replication::check::report::CheckLine;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+
 use crate::cli::copy::CopyCommand;
 use crate::cli::copy::advice::{START_OVER, copy_fault, reworded};
 use crate::cli::copy::scope::CopyScope;
@@ -9,17 +21,6 @@ use crate::commands::Command;
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
 use crate::commands::job::submit::Submit;
-use crate::core::check::report::CheckLine;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::spec::JobSpec;
-use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::sql::name::TableName;
-use crate::mysql::error::Error;
-use crate::mysql::meta_schema::TARGET_NAME;
-use crate::mysql::quote;
-use crate::mysql::schema::inspect;
-use crate::mysql::session::Session;
 use crate::node::embedded::EmbeddedPeer;
 
 /// Ends the name of a job that does not use the binary log.

@@ -12,6 +12,18 @@ mod run;
 mod scope;
 
 use clap::Args;
+use peer_flow::login::credentials::credentials_of;
+use peer_flow::login::secrets::KnownPassword;
+use peer_flow::login::server_trust::ServerTrust;
+use peer_mysql::session::Session;
+use peer_mysql::source::session;
+use peer_replication::cutover::inventory::{ItemFilter, ItemPattern};
+use peer_replication::ids::JobName;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::StartPoint;
+use peer_replication::scope::allowed_schemas::AllowedSchemas;
+use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_schema::stable_hash::hash64;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::copy::advice::{failed, for_copy};
@@ -22,18 +34,6 @@ use crate::cli::database_url::{DatabaseUrl, UrlKind};
 use crate::cli::init::{NewJob, print_job};
 use crate::cli::login;
 use crate::commands::error::CommandError;
-use crate::config::secrets::KnownPassword;
-use crate::config::server_trust::ServerTrust;
-use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
-use crate::core::ids::JobName;
-use crate::core::inventory::{ItemFilter, ItemPattern};
-use crate::core::job::database::DatabaseSpec;
-use crate::core::job::spec::StartPoint;
-use crate::core::scope::allowed_schemas::AllowedSchemas;
-use crate::core::stable_hash::hash64;
-use crate::flow::credentials::credentials_of;
-use crate::mysql::session::Session;
-use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
 
 const HELP: &str = "\

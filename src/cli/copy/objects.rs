@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use peer_mysql::error::Error;
+use peer_mysql::objects::program_copy::ProgramCopier;
+use peer_mysql::objects::programs::{self, ListedProgram};
+use peer_mysql::objects::{listing, sequences};
+use peer_mysql::session::Session;
+use peer_mysql::sink::tables::triggers::{Trigger, triggers};
+use peer_mysql::sink::tables::{counters, create};
+use peer_mysql::source::{session, tables};
+use peer_replication::cutover::inventory::{ItemKind, ItemName, ItemOutcome, ItemResult};
+use peer_replication::job::database::DatabaseSpec;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+
 use crate::cli::copy::scope::CopyScope;
-use crate::core::inventory::{ItemKind, ItemName, ItemOutcome, ItemResult};
-use crate::core::job::database::DatabaseSpec;
-use crate::core::sql::name::TableName;
-use crate::mysql::error::Error;
-use crate::mysql::objects::program_copy::ProgramCopier;
-use crate::mysql::objects::programs::{self, ListedProgram};
-use crate::mysql::objects::{listing, sequences};
-use crate::mysql::quote;
-use crate::mysql::session::Session;
-use crate::mysql::sink::tables::triggers::{Trigger, triggers};
-use crate::mysql::sink::tables::{counters, create};
-use crate::mysql::source::{session, tables};
 
 /// A session on each server. They are opened for each phase, because the tables may take hours.
 pub(super) struct ObjectCopier<'a> {

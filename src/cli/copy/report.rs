@@ -1,11 +1,11 @@
 //! The result of `peer copy`, as text and as JSON.
 
+use peer_replication::cutover::inventory::{Inventory, InventoryItem, ItemKind, ItemOutcome};
+use peer_replication::verify::report::VerifyReport;
+use peer_replication::verify::verdict::Verdict;
 use serde_json::{Value, json};
 
 use crate::commands::text::{WIDTH_DEFAULT, plural, table};
-use crate::core::inventory::{Inventory, InventoryItem, ItemKind, ItemOutcome};
-use crate::core::verify::report::VerifyReport;
-use crate::core::verify::verdict::Verdict;
 
 /// What a run has found, in addition to the outcomes in its inventory.
 #[derive(Debug, Default)]

@@ -6,6 +6,16 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use itertools::Itertools;
+use peer_cluster::health::summary::JobPhase;
+use peer_mysql::sink::tables::triggers::Trigger;
+use peer_mysql::source::binlog::positions::executed_in_every_form;
+use peer_mysql::source::session;
+use peer_replication::cutover::inventory::{ItemKind, ItemOutcome, UNLISTED};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::verify::report::{TableResult, VerifyReport};
+use peer_replication::verify::verdict::Verdict;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -24,16 +34,6 @@ use crate::commands::inspect::status::StatusView;
 use crate::commands::inspect::verify::{VerifyView, describe_result};
 use crate::commands::job::check;
 use crate::commands::text::{WIDTH_DEFAULT, duration_ms, plural, wrapped};
-use crate::core::error_code::ErrorCode;
-use crate::core::health::summary::JobPhase;
-use crate::core::inventory::{ItemKind, ItemOutcome, UNLISTED};
-use crate::core::job::database::DatabaseSpec;
-use crate::core::job::spec::JobSpec;
-use crate::core::verify::report::{TableResult, VerifyReport};
-use crate::core::verify::verdict::Verdict;
-use crate::mysql::sink::tables::triggers::Trigger;
-use crate::mysql::source::binlog::positions::executed_in_every_form;
-use crate::mysql::source::session;
 use crate::node::embedded::EmbeddedPeer;
 use crate::telemetry::terminal;
 

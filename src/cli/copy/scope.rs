@@ -1,25 +1,25 @@
 //! What `peer copy` is asked to copy. It is read from both servers before anything is written.
 
 use itertools::Itertools;
+use peer_mysql::error::Error;
+use peer_mysql::grants::Grants;
+use peer_mysql::objects::account_copy::{AccountScript, SourceAccounts};
+use peer_mysql::objects::listing::{self, ListedTable, Listing};
+use peer_mysql::objects::privileges::CopyNeeds;
+use peer_mysql::objects::programs::ListedProgram;
+use peer_mysql::session::Session;
+use peer_mysql::source::binlog::positions::executed_in_every_form;
+use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::scope::selection::needs_exact_name;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::sql::name::TableName;
 
 use crate::cli::copy::CopyCommand;
 use crate::cli::copy::advice::failed;
 use crate::cli::init::TableChoice;
 use crate::commands::error::CommandError;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
-use crate::core::scope::selection::needs_exact_name;
-use crate::core::sql::name::TableName;
-use crate::core::stream::transaction_set::TransactionSet;
-use crate::mysql::error::Error;
-use crate::mysql::grants::Grants;
-use crate::mysql::objects::account_copy::{AccountScript, SourceAccounts};
-use crate::mysql::objects::listing::{self, ListedTable, Listing};
-use crate::mysql::objects::privileges::CopyNeeds;
-use crate::mysql::objects::programs::ListedProgram;
-use crate::mysql::session::Session;
-use crate::mysql::source::binlog::positions::executed_in_every_form;
 
 /// A table that was written at most this many seconds before the copy began suggests that an application is still running.
 const RECENT_WRITE_S: u64 = 1;

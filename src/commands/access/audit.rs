@@ -3,6 +3,9 @@
 use std::fmt::Write;
 
 use clap::Args;
+use peer_cluster::access::audit::AuditEntry;
+use peer_cluster::access::role::Role;
+use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -11,9 +14,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::audit::AuditEntry;
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
 
 const LIMIT_DEFAULT: usize = 50;
 /// Maximum entries per answer, about 500 KB. A guess.

@@ -5,6 +5,12 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
+use peer_cluster::access::role::Role;
+use peer_cluster::membership::member::Member;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
+use peer_replication::text::label::Label;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -13,12 +19,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::label::Label;
-use crate::core::member::Member;
 
 /// Ban a peer from the cluster; other keys stay valid
 ///

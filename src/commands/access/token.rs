@@ -5,6 +5,13 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use peer_cluster::access::role::Role;
+use peer_cluster::access::token::{NewToken, TokenError, TokenRecord};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::label::Label;
+use peer_replication::text::size::{format_time, parse_time};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::access::tokens::TokenChangeError;
@@ -15,13 +22,6 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::access::token::{NewToken, TokenError, TokenRecord};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job_pattern::JobPattern;
-use crate::core::label::Label;
-use crate::core::size::{format_time, parse_time};
 
 /// Manage access tokens for programs and other machines
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -1,6 +1,14 @@
 //! `drain`, `undrain` and `leave`: commands that a peer applies to itself. Any peer forwards them to the named peer.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::merge::{EffectiveState, effective};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::membership::member::Member;
+use peer_cluster::placement::ranking::rank;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::NodeId;
+use peer_replication::job::spec::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -9,14 +17,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::job::merge::{EffectiveState, effective};
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::Task;
-use crate::core::member::Member;
-use crate::core::placement::ranking::rank;
 
 /// Move a peer's tasks away and assign no new ones
 ///

@@ -6,6 +6,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue};
+use peer_replication::ids::JobName;
+use peer_schema::printable::one_line;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -15,10 +19,6 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue};
-use crate::core::ids::JobName;
-use crate::core::printable::one_line;
 
 /// Maximum length of a candidate's value and of its id.
 const TEXT_BYTES_MAX: usize = 255;

@@ -4,6 +4,15 @@
 //! again.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::alert::incident::IncidentDismissal;
+use peer_cluster::alert::rule::AlertRule;
+use peer_cluster::alert::subject::AlertSubject;
+use peer_cluster::job_table::register::Register;
+use peer_cluster::membership::member::Member;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -13,15 +22,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::cluster::drain::PeerChangeView;
 use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
-use crate::core::access::role::Role;
-use crate::core::alert::incident::IncidentDismissal;
-use crate::core::alert::rule::AlertRule;
-use crate::core::alert::subject::AlertSubject;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{Incarnation, NodeId};
-use crate::core::job::register::Register;
-use crate::core::member::Member;
 
 /// Remove a dead peer from the member list of all peers
 ///

@@ -1,6 +1,7 @@
 //! `node log`: shows or changes the log filter of the peer that receives the command.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -8,7 +9,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
 use crate::telemetry::log::{self, LogError};
 
 /// Show or change a peer's log level, until it restarts

@@ -9,6 +9,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use peer_cluster::access::role::Role;
+use peer_cluster::cutover::state::Cutover;
+use peer_cluster::job_table::database_group::DatabaseGroup;
+use peer_cluster::job_table::operations::OperationError;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
+use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
@@ -21,13 +28,6 @@ use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
 use crate::commands::text::{table, write_names, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::cutover::state::Cutover;
-use crate::core::ids::JobName;
-use crate::core::job::database_group::DatabaseGroup;
-use crate::core::job::operations::OperationError;
-use crate::core::job::record::JobRecord;
-use crate::core::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
 
 /// The only route whose request body may exceed the size limit of a job file.
 pub(crate) const RESTORE: Route = Route::post("/v1/snapshot/restore")

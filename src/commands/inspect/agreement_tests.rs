@@ -1,14 +1,14 @@
 //! Tests that `status`, `jobs` and `alerts` agree about a job. The overview and `/metrics` are derived from `jobs`.
 
+use peer_cluster::alert::evaluator::AlertReading;
+use peer_cluster::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
+use peer_cluster::fixtures::{Fixture, NOW_MS};
 use serde_json::json;
 
 use crate::actors::placement_message::PlacementReport;
 use crate::alerting::readings;
 use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::status::StatusView;
-use crate::core::alert::evaluator::AlertReading;
-use crate::core::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
-use crate::core::health::fixtures::{Fixture, NOW_MS};
 
 #[test]
 fn status_jobs_and_alerts_agree() {

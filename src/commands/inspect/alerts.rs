@@ -3,6 +3,18 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use peer_cluster::access::role::Role;
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::alert::rule::AlertRule;
+use peer_cluster::alert::settings::{AlertSettingChange, AlertSettings};
+use peer_cluster::alert::subject::AlertSubject;
+use peer_cluster::job_table::register::Register;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::Incarnation;
+use peer_replication::text::label::{LABEL_FORM, is_label};
+use peer_replication::text::size::{TIME_FORM, parse_time_ms};
+use peer_replication::text::wall_time::rfc3339;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -16,18 +28,6 @@ use crate::commands::job_change::live_job;
 use crate::commands::text::{duration_ms, write_wrapped};
 use crate::commands::time_format::{clock_time, since, span};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::alert::incident::Incident;
-use crate::core::alert::rule::AlertRule;
-use crate::core::alert::settings::{AlertSettingChange, AlertSettings};
-use crate::core::alert::subject::AlertSubject;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::Incarnation;
-use crate::core::job::register::Register;
-use crate::core::label::{LABEL_FORM, is_label};
-use crate::core::size::{TIME_FORM, parse_time_ms};
-use crate::core::wall_time::rfc3339;
 
 /// Maximum duration of a mute. To silence a rule for longer, turn it off.
 const MUTE_MS_MAX: u64 = 30 * 86_400_000;

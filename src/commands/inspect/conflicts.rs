@@ -7,6 +7,11 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::{JobSpec, Task};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -19,11 +24,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::{live_job, require_links};
 use crate::commands::text::{table, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{JobSpec, Task};
 
 /// Maximum length of a value in the side-by-side display of source and target.
 const VALUE_CHARS_MAX: usize = 40;
@@ -171,8 +171,9 @@ pub(crate) fn value_text(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::apply::conflict::SourceChange;
+
     use super::*;
-    use crate::core::apply::conflict::SourceChange;
 
     fn image(value: Value) -> RowDisplay {
         RowDisplay(vec![("id".into(), 7.into()), ("name".into(), value)])

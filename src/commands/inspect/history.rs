@@ -8,6 +8,13 @@ use std::fmt::Write;
 
 use clap::Args;
 use futures_util::future::join_all;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::job_table::versions::{ConcurrentSpec, ExplainedEvent, concurrent, explain_events};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobName;
+use peer_replication::job::status::ErrorReport;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -18,13 +25,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::no_such_job;
 use crate::commands::text::{non_empty, or_unknown, table, with_peer_names};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::status::ErrorReport;
-use crate::core::job::task_report::TaskReport;
-use crate::core::job::versions::{ConcurrentSpec, ExplainedEvent, concurrent, explain_events};
-use crate::core::redactable::Redactable;
 
 /// Show a job's events and what each version changed
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

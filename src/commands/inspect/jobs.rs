@@ -3,6 +3,13 @@
 use std::fmt::Write;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::health::evaluation::{ComparisonState, JobHealth};
+use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
+use peer_cluster::job_table::merge::EffectiveState;
+use peer_cluster::job_table::task_report::VerifyBrief;
+use peer_cluster::membership::member::with_names;
+use peer_replication::diagnostic::redactable::Redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -11,13 +18,6 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::health::evaluation::{ComparisonState, JobHealth};
-use crate::core::health::summary::{Desired, JobPhase, JobSummary};
-use crate::core::job::merge::EffectiveState;
-use crate::core::job::task_report::VerifyBrief;
-use crate::core::member::with_names;
-use crate::core::redactable::Redactable;
 
 /// List the jobs, one per line
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -5,6 +5,10 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
+use peer_cluster::access::role::Role;
+use peer_cluster::membership::member::{Member, MemberState, TaskCounts};
+use peer_cluster::membership::path::LinkPath;
+use peer_cluster::membership::seed_contacts::UnreachedSeed;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -13,10 +17,6 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::{UNKNOWN, non_empty, or_unknown, table, wrapped};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::link::path::LinkPath;
-use crate::core::link::seed_contacts::UnreachedSeed;
-use crate::core::member::{Member, MemberState, TaskCounts};
 
 /// List the peers, their sites and their tasks
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -8,6 +8,20 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use peer_cluster::access::audit::AuditEntry;
+use peer_cluster::access::role::Role;
+use peer_cluster::alert::incident::Incident;
+use peer_cluster::alert::settings::AlertPolicy;
+use peer_cluster::cutover::state::Cutover;
+use peer_cluster::health::evaluation::{Attention, HealthContext, JobSituation};
+use peer_cluster::health::stages::JobStages;
+use peer_cluster::health::summary::JobSummary;
+use peer_cluster::membership::member::{find, with_names};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::status::ErrorReport;
+use peer_replication::stream::retention::BinlogReport;
+use peer_replication::text::job_pattern::JobPattern;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -21,20 +35,6 @@ use crate::commands::inspect::series::{LagsView, SeriesView};
 use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
 use crate::commands::text::wrapped;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::audit::AuditEntry;
-use crate::core::access::role::Role;
-use crate::core::alert::incident::Incident;
-use crate::core::alert::settings::AlertPolicy;
-use crate::core::cutover::state::Cutover;
-use crate::core::health::evaluation::{Attention, HealthContext, JobSituation};
-use crate::core::health::summary::JobSummary;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::stages::JobStages;
-use crate::core::job::status::ErrorReport;
-use crate::core::job_pattern::JobPattern;
-use crate::core::member::{find, with_names};
-use crate::core::redactable::Redactable;
-use crate::core::stream::retention::BinlogReport;
 
 /// Maximum number of jobs whose owners are asked for details: as many as fit on a screen.
 const DETAILED_MAX: usize = 16;

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use peer_cluster::health::timeline::{STEP, STEPS_PER_MINUTE, peaks};
+use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -13,8 +15,6 @@ use crate::commands::ResponseText;
 use crate::commands::error::CommandError;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{count, duration_ms, or_unknown, table};
-use crate::core::ids::JobName;
-use crate::core::job::timeline::{STEP, STEPS_PER_MINUTE, peaks};
 
 /// Minutes per line in the text output, chosen so that an hour fits on a screen.
 const MINUTES_PER_LINE: usize = 3;

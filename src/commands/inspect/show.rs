@@ -1,6 +1,9 @@
 //! `show`: prints a job's current text, which can be edited and submitted again.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::ids::JobName;
+use peer_replication::job::job_file::JobFile;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -11,9 +14,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
-use crate::core::job::job_file::JobFile;
 
 /// Print a job's current job file
 ///

@@ -2,6 +2,17 @@
 
 use std::fmt::Write;
 
+use peer_cluster::health::summary::JobPhase;
+use peer_cluster::job_table::task_report::RetryReport;
+use peer_replication::apply::commit_sizes::Sizes;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::job::status::{ErrorReport, PreparedStatus, TableProgress};
+use peer_replication::stream::resync_step::ResyncCounts;
+use peer_replication::stream::retention::BinlogReport;
+use peer_replication::verify::continuous::ContinuousReport;
+use peer_replication::verify::verdict::Verdict;
+use peer_schema::printable::shortened;
+
 use crate::commands::ResponseText;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::inspect::status::problem::Problem;
@@ -11,16 +22,6 @@ use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, table, wrapped, write_field, write_wrapped,
 };
 use crate::commands::time_format::span;
-use crate::core::apply::commit_sizes::Sizes;
-use crate::core::disposition::Disposition;
-use crate::core::health::summary::JobPhase;
-use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
-use crate::core::job::task_report::RetryReport;
-use crate::core::printable::shortened;
-use crate::core::stream::resync_step::ResyncCounts;
-use crate::core::stream::retention::BinlogReport;
-use crate::core::verify::continuous::ContinuousReport;
-use crate::core::verify::verdict::Verdict;
 
 impl ResponseText for StatusView {
     fn text(&self, width: u16) -> String {
@@ -549,16 +550,17 @@ fn mean(sizes: Sizes) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::health::summary::Desired;
+    use peer_flow::error::FlowError;
+    use peer_replication::apply::commit_sizes::RecentCommits;
+    use peer_replication::apply::row_by_row::{Reason, RowByRow};
+    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::diagnostic::fault::{Fault, Faults};
+    use peer_replication::job::status::{CopySuspension, LargeTransaction, SinkStatus};
+    use peer_replication::verify::continuous::PassResult;
+
     use super::*;
     use crate::commands::inspect::status::headline::tests::{error, retry};
-    use crate::core::apply::commit_sizes::RecentCommits;
-    use crate::core::apply::row_by_row::{Reason, RowByRow};
-    use crate::core::error_code::ErrorCode;
-    use crate::core::fault::{Fault, Faults};
-    use crate::core::health::summary::Desired;
-    use crate::core::job::status::{CopySuspension, LargeTransaction, SinkStatus};
-    use crate::core::verify::continuous::PassResult;
-    use crate::flow::error::FlowError;
 
     #[test]
     fn count_of_one_is_singular() {
@@ -640,7 +642,7 @@ mod tests {
     fn repeated_and_resolved_errors_are_summarized() {
         let error = ErrorReport {
             class: Disposition::Replace,
-            repeated: Some(crate::core::job::status::ErrorRepetition {
+            repeated: Some(peer_replication::job::status::ErrorRepetition {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),
             }),

@@ -7,6 +7,19 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::verify::report::{
+    ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,
+    VerifyRequest,
+};
+use peer_replication::verify::suspects::DifferenceKind;
+use peer_replication::verify::verdict::Verdict;
+use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -20,19 +33,6 @@ use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{count, plural, table, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::sql::name::TableName;
-use crate::core::verify::report::{
-    ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,
-    VerifyRequest,
-};
-use crate::core::verify::suspects::DifferenceKind;
-use crate::core::verify::verdict::Verdict;
 
 const HELP: &str = "\
 Both servers compute checksums of the same rows, and only the checksums are

@@ -1,6 +1,7 @@
 //! `version`: the version and identity of a peer. The command line reports its own version without a peer.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -9,7 +10,6 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::text::or_unknown;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
 
 /// Show the version of this program
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -7,6 +7,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::health::summary::JobPhase;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::Task;
+use peer_replication::stream::transaction_set::TransactionSet;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::time::{Instant, sleep};
@@ -19,14 +27,6 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job_change::{live_job, require_links};
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::health::summary::JobPhase;
-use crate::core::ids::JobName;
-use crate::core::job::spec::Task;
-use crate::core::redactable::Redactable;
-use crate::core::stream::transaction_set::TransactionSet;
 
 /// The longest wait within one request.
 const WAIT_MAX: Duration = Duration::from_secs(5);

@@ -8,6 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::OptionFuture;
 use itertools::Itertools;
+use peer_cluster::access::role::Role;
+use peer_cluster::check::cluster::needs_login;
+use peer_replication::check::finding::Severity;
+use peer_replication::check::report::{CheckLine, Checks};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::job::spec::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -20,13 +27,6 @@ use crate::commands::job::plan::{json_of, update_recheck};
 use crate::commands::job_change::live_job;
 use crate::commands::text::{wrapped, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::check::cluster::needs_login;
-use crate::core::check::finding::Severity;
-use crate::core::check::report::{CheckLine, Checks};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Faults;
-use crate::core::job::spec::JobSpec;
 
 const HELP: &str = "\
 Example: peer check orders.toml
@@ -247,9 +247,10 @@ fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, wid
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::check::finding::Check;
+    use peer_replication::check::report::Side;
+
     use super::*;
-    use crate::core::check::finding::Check;
-    use crate::core::check::report::Side;
 
     #[test]
     fn failed_check_shows_expected_value_and_fix() {

@@ -3,6 +3,10 @@
 use std::fmt::Write;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::check::grants::{AccountGrants, GrantRequirement, JobGrants};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -13,10 +17,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::check::grants::{AccountGrants, GrantRequirement, JobGrants};
-use crate::core::ids::JobName;
-use crate::core::job::spec::JobSpec;
 
 const HELP: &str = "\
 Examples: peer grants orders        peer grants orders.toml --apply
@@ -215,8 +215,9 @@ fn write_statements(text: &mut String, account: &AccountGrants, need: GrantRequi
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::fixtures::spec;
+
     use super::*;
-    use crate::core::job::fixtures::spec;
 
     #[test]
     fn optional_grants_are_commented_out() {

@@ -9,6 +9,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::database_group::{DatabaseGroup, unknown_group};
+use peer_cluster::job_table::register::Register;
+use peer_flow::login::secrets;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::Incarnation;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::redactable;
+use peer_replication::stream::transaction_set::TransactionSet;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -21,16 +32,6 @@ use crate::commands::inspect::status::Status;
 use crate::commands::text::table;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 use crate::config::job_endpoint::host_and_port;
-use crate::config::secrets;
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::Incarnation;
-use crate::core::job::database_group::{DatabaseGroup, unknown_group};
-use crate::core::job::register::Register;
-use crate::core::job::spec::{JobSpec, Task};
-use crate::core::redactable::{Redactable, redactable};
-use crate::core::stream::transaction_set::TransactionSet;
 
 /// Maximum members per group, to keep the group's record in the job table small. The value is a guess.
 const MEMBERS_MAX: usize = 32;

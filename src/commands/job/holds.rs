@@ -3,6 +3,15 @@
 //! A job runs when it has no holds. `pause` and `stop` add a hold, and `resume` removes the holds that operators added.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::health::summary::Desired;
+use peer_cluster::job_table::operations::OperationError;
+use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::ownership::fence::FenceRow;
+use peer_replication::scope::job_scope::LOST_PROGRESS;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -15,15 +24,6 @@ use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch};
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::health::summary::Desired;
-use crate::core::ids::JobName;
-use crate::core::job::operations::OperationError;
-use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::ownership::fence::FenceRow;
-use crate::core::scope::job_scope::LOST_PROGRESS;
 
 /// Pause a job temporarily, until it is resumed
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -5,6 +5,16 @@
 use std::time::Duration;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::merge::{EffectiveState, effective};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::placement::ranking::Outcome;
+use peer_cluster::placement::summary::JobRankings;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::spec::{ChosenPeer, SinkSpec, Task};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -20,16 +30,6 @@ use crate::commands::job::submit::next_version;
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::{JobName, NodeId};
-use crate::core::job::merge::{EffectiveState, effective};
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{ChosenPeer, SinkSpec, Task};
-use crate::core::placement::ranking::Outcome;
-use crate::core::placement::summary::JobRankings;
-use crate::core::redactable::Redactable;
 
 /// Maximum duration of a handover. Stopping the task may take 5 s, and the takeover another 5 s.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(20);

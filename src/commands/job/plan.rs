@@ -1,6 +1,6 @@
 //! `plan`: reports what `submit --update` would do with a job file, and changes nothing.
 //!
-//! The answer reflects what one peer knows. It lists the differences with their impact (`core::job::update_plan`), the peers on
+//! The answer reflects what one peer knows. It lists the differences with their impact (`peer_replication::job::update_plan`), the peers on
 //! which the tasks would run, the source's tables, and other jobs that write to the same target tables. A peer near the source
 //! reads the list of tables. `submit` uses the faults computed here to refuse an update.
 
@@ -8,6 +8,20 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::OptionFuture;
+use peer_cluster::access::role::Role;
+use peer_cluster::health::summary::JobSummary;
+use peer_cluster::job_table::merge::{EffectiveState, with_resyncs};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::placement::summary::JobRankings;
+use peer_replication::check::finding::{Finding, Severity, faults};
+use peer_replication::check::overlap::JobTableInfo;
+use peer_replication::check::report::{CheckLine, Checks};
+use peer_replication::check::table_plan::{ColumnPlan, TablePlan};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
+use peer_replication::scope::job_scope::ScopeEffect;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -24,20 +38,6 @@ use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::check::finding::{Finding, Severity, faults};
-use crate::core::check::overlap::JobTableInfo;
-use crate::core::check::report::{CheckLine, Checks};
-use crate::core::check::table_plan::{ColumnPlan, TablePlan};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::health::summary::JobSummary;
-use crate::core::job::merge::{EffectiveState, with_resyncs};
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
-use crate::core::placement::summary::JobRankings;
-use crate::core::scope::job_scope::ScopeEffect;
 
 const HELP: &str = "\
 Example: peer plan orders.toml
@@ -520,15 +520,15 @@ pub(crate) fn json_of(spec: &JobSpec) -> Value {
 mod tests {
     use std::sync::Arc;
 
+    use peer_cluster::job_table::operations::{self, Actor, WriteResult};
+    use peer_cluster::job_table::record::Claim;
+    use peer_cluster::membership::member::{Member, MemberState};
+    use peer_cluster::placement::summary::VerdictTotals;
+    use peer_replication::check::finding::Check;
+    use peer_replication::ids::{Epoch, JobInstanceId, JobName, NodeId};
+
     use super::*;
     use crate::config::job::parse_job;
-    use crate::core::check::finding::Check;
-    use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
-    use crate::core::job::operations;
-    use crate::core::job::operations::{Actor, WriteResult};
-    use crate::core::job::record::Claim;
-    use crate::core::member::{Member, MemberState};
-    use crate::core::placement::summary::VerdictTotals;
     use crate::gossip::view::PeerFacts;
 
     fn spec(source: &str, rate: &str) -> JobSpec {

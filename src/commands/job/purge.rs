@@ -1,6 +1,9 @@
 //! `purge`: deletes a job and its progress, in the job table and on the target.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::ids::JobName;
+use peer_replication::job::pair;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -15,9 +18,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_during_switch};
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
-use crate::core::job::pair;
 
 /// Delete a job and its progress; your tables are kept
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -1,6 +1,14 @@
 //! `resolve`: resolves the conflict that paused a job, without changing the job's policy.
 
 use clap::{Args, ValueEnum};
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::register::Register;
+use peer_replication::apply::conflict::{ConflictKind, OnConflict};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::resolve_request::ResolveRequest;
+use peer_replication::stream::transaction_set::TransactionId;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -12,14 +20,6 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
 use crate::commands::job_change::{ChangeView, change_job, live_job};
-use crate::core::access::role::Role;
-use crate::core::apply::conflict::{ConflictKind, OnConflict};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::register::Register;
-use crate::core::job::resolve_request::ResolveRequest;
-use crate::core::stream::transaction_set::TransactionId;
 
 const HELP: &str = "\
 Example: peer resolve orders --keep source

@@ -1,9 +1,17 @@
 //! `resync`: makes a job's target tables equal to the source in place, and lets a failed job continue.
 //!
 //! The request is stored as a new version of the job's text, so that it reaches whichever peer runs the sink. The target records
-//! which requests it has completed (`core::scope::job_scope`).
+//! which requests it has completed (`peer_replication::scope::job_scope`).
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::scope::selection::choose_one;
+use peer_replication::verify::report::Repair;
+use peer_schema::sql::name::TableName;
 use serde::de::{Error, IntoDeserializer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -18,14 +26,6 @@ use crate::commands::inspect::verify::Verify;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::JobName;
-use crate::core::job::spec::JobSpec;
-use crate::core::scope::selection::choose_one;
-use crate::core::sql::name::TableName;
-use crate::core::verify::report::Repair;
 
 const HELP: &str = "\
 Example: peer resync orders --table shop.items --yes

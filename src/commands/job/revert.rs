@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::versions::spec_of;
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -16,10 +20,6 @@ use crate::commands::job::submit::{SubmitView, next_version, refuse_update};
 use crate::commands::job_change::live_job;
 use crate::commands::known_databases::check_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand};
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::versions::spec_of;
 
 /// Revert a job to an earlier version
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

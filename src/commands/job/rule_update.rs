@@ -1,12 +1,12 @@
 //! Refuses changes to table rules that a job cannot apply safely.
 
-use crate::core::check::overlap::JobTableInfo;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::job::spec::JobSpec;
-use crate::core::scope::job_scope::{JobScope, ScopeEffect};
-use crate::core::scope::selector::TableSelector;
-use crate::core::sql::name::TableName;
+use peer_replication::check::overlap::JobTableInfo;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::scope::job_scope::{JobScope, ScopeEffect};
+use peer_replication::scope::selector::TableSelector;
+use peer_schema::sql::name::TableName;
 
 /// Returns a fault if a table's rule cannot change from `before` to `next`. `tables` are the tables of `next`.
 pub(super) fn rule_update_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Fault> {

@@ -1,6 +1,8 @@
 //! `set`: creates a new version of a job with changed settings.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::ids::JobName;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -15,8 +17,6 @@ use crate::commands::job::submit::{SubmitView, check_references, next_version};
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
 use crate::config::job_set::parse_settings;
-use crate::core::access::role::Role;
-use crate::core::ids::JobName;
 
 /// Change settings of a running job
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -1,6 +1,12 @@
 //! `skip`: skips one source transaction that cannot or must not be applied.
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobName;
+use peer_replication::job::skip::REASON_CHARS_MAX;
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -12,12 +18,6 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
 use crate::commands::job_change::{ChangeView, change_job, live_job};
-use crate::core::access::role::Role;
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::Fault;
-use crate::core::ids::JobName;
-use crate::core::job::skip::REASON_CHARS_MAX;
-use crate::core::stream::transaction_set::{TransactionId, TransactionSet};
 
 const HELP: &str = "\
 Example: peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"

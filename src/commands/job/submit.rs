@@ -8,6 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use peer_cluster::access::role::Role;
+use peer_cluster::job_table::merge::with_resyncs;
+use peer_cluster::job_table::operations::OperationError;
+use peer_cluster::job_table::record::JobRecord;
+use peer_replication::check::finding::Severity;
+use peer_replication::check::report::{CheckLine, Side};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::{Incarnation, JobId, JobInstanceId, JobName};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::job::spec_diff::differences;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
@@ -27,17 +38,6 @@ use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::job_change::{live_job, refuse_during_switch};
 use crate::commands::target::target_error;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::check::finding::Severity;
-use crate::core::check::report::{CheckLine, Side};
-use crate::core::error_code::ErrorCode;
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::{Incarnation, JobId, JobInstanceId, JobName};
-use crate::core::job::merge::with_resyncs;
-use crate::core::job::operations::OperationError;
-use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
-use crate::core::job::spec_diff::differences;
 
 /// Submit a job; --wait follows it until it streams
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]

@@ -7,6 +7,14 @@ use std::time::Duration;
 
 use clap::Args;
 use itertools::Itertools;
+use peer_cluster::access::role::Role;
+use peer_cluster::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
+use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::register::Register;
+use peer_replication::cutover::failback::failback;
+use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::ids::JobName;
+use peer_replication::job::spec::{StartPoint, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::cutover::readiness;
@@ -19,14 +27,6 @@ use crate::commands::http_request::Route;
 use crate::commands::job_change::{change_job, live_job, refuse_after_switch, refuse_during_switch, require_links};
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::core::access::role::Role;
-use crate::core::cutover::failback::failback;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
-use crate::core::fault::{Fault, Faults};
-use crate::core::ids::JobName;
-use crate::core::job::record::JobRecord;
-use crate::core::job::register::Register;
-use crate::core::job::spec::{StartPoint, Task};
 
 /// Cut over: move the writes from the source to the target
 ///

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
+use peer_cluster::membership::path::LinkPath;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 
-use crate::core::link::path::LinkPath;
 use crate::transport::tcp::proxy;
 use crate::transport::tcp::socket::{RouteGuard, RoutingSocket};
 use crate::transport::tcp::tunnel::{Tunnel, TunnelEnds, greet_listener};

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools;
+use peer_cluster::membership::path::LinkPath;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-use crate::core::link::path::LinkPath;
 use crate::transport::links::Links;
 use crate::transport::tcp::socket::{RoutingSocket, accepted_address};
 use crate::transport::tcp::tunnel::{TunnelEnds, greet_dialer};

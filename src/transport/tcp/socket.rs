@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use parking_lot::{Mutex, RwLock};
+use peer_cluster::membership::path::LinkPath;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Connection, UdpPoller};
 use tokio::sync::{Notify, mpsc};
 
-use crate::core::link::path::LinkPath;
 use crate::transport::tcp::probe::{self, ProbeId};
 use crate::transport::tcp::tunnel::{Tunnel, TunnelDatagram, TunnelEnds, TunnelSender};
 

@@ -2,9 +2,9 @@
 //! (docs/algorithms/fenced-commit.md).
 //!
 //! Models how the target behaves when owners acquire the fence, commit and release it. Simulations use the model in place of a
-//! database, and the SQL of `mysql::sink::ownership::fence` must behave like it. Each method is one atomic step of the target.
+//! database, and the SQL of `peer_mysql::sink::ownership::fence` must behave like it. Each method is one atomic step of the target.
 
-use peer::core::ids::{Epoch, NodeId, Seq};
+use peer_replication::ids::{Epoch, NodeId, Seq};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FenceModel {

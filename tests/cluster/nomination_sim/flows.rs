@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use peer::core::disposition::Disposition;
-use peer::core::ids::Epoch;
-use peer::core::job::record::Claim;
-use peer::core::ownership::nomination_event::NominationEvent;
+use peer_cluster::job_table::record::Claim;
+use peer_cluster::ownership::nomination_event::NominationEvent;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::ids::Epoch;
 
 use super::target::{Mutation, Outcome, Session};
 use super::world::World;

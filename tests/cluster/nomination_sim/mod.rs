@@ -1,6 +1,6 @@
 //! Peers, one job and one target, seeded: what nomination and the fence promise while everything fails, and after it.
 //!
-//! Drives the pure `core::ownership::nomination` and `fence_model` over a simulated network and clock. Faults: pause, kill,
+//! Drives the pure `peer_cluster::ownership::nomination` and `fence_model` over a simulated network and clock. Faults: pause, kill,
 //! announced restart, partition both ways and one way, loss of the target, late gossip, drain, failover of the target to a
 //! replica that lacks the last transactions, hold, resume and edit by people. After a violation the seed, the command that plays
 //! it again and its last steps are printed. Each promise is also broken on purpose, and must be found broken.
@@ -32,7 +32,8 @@ mod world;
 
 use std::time::Instant;
 
-use peer::core::ownership::announced_restart::ANNOUNCED;
+use peer_cluster::ownership::announced_restart::ANNOUNCED;
+
 use target::{Mutation, Violation};
 use world::World;
 

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use peer_replication::ids::{Epoch, NodeId, Seq};
+
 use super::fence_model::{CommitError, FenceModel};
-use peer::core::ids::{Epoch, NodeId, Seq};
 
 /// Transactions a replica may lag behind: what a failover can lose.
 const LOSS_MAX: usize = 30;

@@ -5,13 +5,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use peer::core::disposition::Disposition;
-use peer::core::ids::{Epoch, NodeId};
-use peer::core::job::record::Claim;
-use peer::core::ownership::announced_restart::ANNOUNCED;
-use peer::core::ownership::first_sync::FirstSync;
-use peer::core::ownership::nomination::{Nomination, PROTECTION};
-use peer::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
+use peer_cluster::job_table::record::Claim;
+use peer_cluster::ownership::announced_restart::ANNOUNCED;
+use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::ownership::nomination::{Nomination, PROTECTION};
+use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::ids::{Epoch, NodeId};
 
 use super::flows::{Flow, Packet};
 use super::random::Random;

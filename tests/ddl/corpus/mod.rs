@@ -1,4 +1,4 @@
-//! Compares `core::schema` with real servers. `scripts/corpus` runs the long comparison with MariaDB's test suite.
+//! Compares `peer_schema::definition` with real servers. `scripts/corpus` runs the long comparison with MariaDB's test suite.
 
 mod cases;
 mod oracle;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
-use peer::core::schema::collation::collation_name;
+use peer_schema::definition::collation::collation_name;
 
 use crate::support::servers::{self, Server, servers};
 use cases::Case;

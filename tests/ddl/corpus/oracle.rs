@@ -1,4 +1,4 @@
-//! Runs schema changes on a real server, and compares `core::schema` with what the server did. There are three checks:
+//! Runs schema changes on a real server, and compares `peer_schema::definition` with what the server did. There are three checks:
 //!
 //! - **definition**: a definition that the server prints, parsed and printed again, creates an identical table;
 //! - **statement**: the model interprets a statement as the server does;
@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromValue, Queryable};
-use peer::core::schema::change::TableChange;
-use peer::core::schema::collation::SqlCollation;
-use peer::core::schema::compare::{Discrepancy, differences};
-use peer::core::schema::intent::ChangeIntent;
-use peer::core::schema::printed::escape_non_utf8;
-use peer::core::schema::server::ServerVersion;
-use peer::core::schema::session::DdlSession;
-use peer::core::schema::translate::for_target;
-use peer::core::schema::{StatementContext, TableDefinition, Unsupported};
-use peer::core::sql::name::TableName;
+use peer_schema::definition::change::TableChange;
+use peer_schema::definition::collation::SqlCollation;
+use peer_schema::definition::compare::{Discrepancy, differences};
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::printed::escape_non_utf8;
+use peer_schema::definition::server::ServerVersion;
+use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::translate::for_target;
+use peer_schema::definition::{StatementContext, TableDefinition, Unsupported};
+use peer_schema::sql::name::TableName;
 
 use super::cases::{Case, Statement};
 

@@ -1,6 +1,6 @@
 //! Where peer may differ from the golden files. docs/reference/kafka-formats.md explains each exception under its name.
 
-use peer::core::sql::name::TableName;
+use peer_schema::sql::name::TableName;
 
 use super::comparison::FlatRecord;
 use super::file::GoldenFile;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use peer::core::format::spec::{ContextHeaders, RecordSpec};
-use peer::core::format::topic::TopicTemplate;
-use peer::core::sql::name::TableName;
+use peer_replication::job::kafka::spec::{ContextHeaders, RecordSpec};
+use peer_replication::job::kafka::topic::TopicTemplate;
+use peer_schema::sql::name::TableName;
 
 use super::comparison::{TextRecord, members};
 

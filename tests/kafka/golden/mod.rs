@@ -11,13 +11,13 @@ pub mod input;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peer::core::format::encoder::Encoder;
-use peer::core::format::error::FormatError;
-use peer::core::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
-use peer::core::format::spec::{RecordFormat, RecordSpec};
-use peer::core::stream::schema_change::DdlKind;
-use peer::core::stream::transaction_set::TransactionId;
-use peer::core::table::schema::{SchemaId, TableSchema};
+use peer_kafka::format::encoder::Encoder;
+use peer_kafka::format::error::FormatError;
+use peer_kafka::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
+use peer_replication::job::kafka::spec::{RecordFormat, RecordSpec};
+use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::stream::transaction_set::TransactionId;
+use peer_schema::table::schema::{SchemaId, TableSchema};
 
 use comparison::{TextRecord, compare, members};
 use file::GoldenFile;

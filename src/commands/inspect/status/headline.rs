@@ -1,19 +1,20 @@
 //! The first sentence of `status`: what the job is doing, since when, and why.
 //!
-//! The sentence combines the result of `core::health` with details from the status. It is written for an operator who was woken
+//! The sentence combines the result of `peer_cluster::health` with details from the status. It is written for an operator who was woken
 //! by an alert, so it uses the names from the job file and avoids our internal terms.
+
+use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
+use peer_cluster::health::summary::JobPhase;
+use peer_cluster::job_table::record::HoldKind;
+use peer_replication::job::status::{Activity, LockWait};
+use peer_replication::stream::lag::BEHIND_MS;
+use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
 
 use crate::commands::inspect::explain::title;
 use crate::commands::inspect::status::StatusView;
 use crate::commands::inspect::status::problem::Problem;
 use crate::commands::text::count;
 use crate::commands::time_format::{clock_time, since, span};
-use crate::core::health::evaluation::{ComparisonState, JobSituation};
-use crate::core::health::summary::JobPhase;
-use crate::core::job::record::HoldKind;
-use crate::core::job::status::{Activity, LockWait};
-use crate::core::stream::lag::BEHIND_MS;
-use crate::core::wall_time::{parse_rfc3339, rfc3339};
 
 /// Returns the summary and the detail and fix of the job's problem as one paragraph.
 pub(crate) fn headline(view: &StatusView, now: &str) -> String {
@@ -241,12 +242,13 @@ fn failed(view: &StatusView, now: &str) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use peer_cluster::health::summary::Desired;
+    use peer_cluster::job_table::task_report::RetryReport;
+    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::job::status::{ErrorRepetition, ErrorReport, LockHolder};
+
     use super::*;
     use crate::commands::inspect::status::{FailureView, HoldView};
-    use crate::core::error_code::ErrorCode;
-    use crate::core::health::summary::Desired;
-    use crate::core::job::status::{ErrorRepetition, ErrorReport, LockHolder};
-    use crate::core::job::task_report::RetryReport;
 
     const NOW: &str = "2026-12-23T14:07:30.000Z";
 

@@ -9,6 +9,36 @@ pub(crate) mod problem;
 use std::sync::LazyLock;
 
 use futures_util::future::join_all;
+use peer_cluster::access::role::Role;
+use peer_cluster::cutover::state::{Cutover, CutoverPhase};
+use peer_cluster::health::evaluation::JobHealth;
+use peer_cluster::health::stages::JobStages;
+use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
+use peer_cluster::job_table::merge::EffectiveState;
+use peer_cluster::job_table::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
+use peer_cluster::job_table::register::Register;
+use peer_cluster::job_table::remedy_commands;
+use peer_cluster::job_table::task_report::{RetryReport, TaskReport};
+use peer_cluster::membership::member::{name_of, with_names};
+use peer_cluster::placement::explanation::Explanation;
+use peer_cluster::placement::ranking::Ranking;
+use peer_replication::apply::commit_sizes::RecentCommits;
+use peer_replication::apply::row_by_row::{Reason, RowByRow};
+use peer_replication::apply::writer_limit::WriterLimit;
+use peer_replication::cutover::server_command::SourceViolation;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::address;
+use peer_replication::job::spec::{SinkSpec, Task};
+use peer_replication::job::status::{
+    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
+    SourceStatus, TableProgress, TaskTotals,
+};
+use peer_replication::redactable;
+use peer_replication::stream::retention::BinlogReport;
+use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
+use peer_replication::verify::continuous::ContinuousReport;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -24,35 +54,6 @@ use crate::commands::inspect::status::headline::{headline, summary};
 use crate::commands::job_change::live_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
 use crate::commands::text::{non_empty, with_peer_names};
-use crate::core::access::role::Role;
-use crate::core::apply::commit_sizes::RecentCommits;
-use crate::core::apply::row_by_row::{Reason, RowByRow};
-use crate::core::apply::writer_limit::WriterLimit;
-use crate::core::cutover::server_command::SourceViolation;
-use crate::core::cutover::state::{Cutover, CutoverPhase};
-use crate::core::error_code::ErrorCode;
-use crate::core::health::evaluation::JobHealth;
-use crate::core::health::summary::{Desired, JobPhase, JobSummary};
-use crate::core::ids::JobName;
-use crate::core::job::database::address;
-use crate::core::job::merge::EffectiveState;
-use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
-use crate::core::job::register::Register;
-use crate::core::job::remedy_commands;
-use crate::core::job::spec::{SinkSpec, Task};
-use crate::core::job::stages::JobStages;
-use crate::core::job::status::{
-    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
-    SourceStatus, TableProgress, TaskTotals,
-};
-use crate::core::job::task_report::{RetryReport, TaskReport};
-use crate::core::member::{name_of, with_names};
-use crate::core::placement::explanation::Explanation;
-use crate::core::placement::ranking::Ranking;
-use crate::core::redactable::{Redactable, redactable};
-use crate::core::stream::retention::BinlogReport;
-use crate::core::verify::continuous::ContinuousReport;
-use crate::core::wall_time::{parse_rfc3339, rfc3339};
 
 /// If the job is running normally, an error older than this counts as resolved. An error that persists would have recurred within
 /// this time.
@@ -672,10 +673,10 @@ fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::fixtures::{Fixture, NOW_MS};
     use serde_json::json;
 
     use super::*;
-    use crate::core::health::fixtures::{Fixture, NOW_MS};
 
     fn status_of(scene: &Fixture, report: TaskReport) -> StatusView {
         let job = scene.job().with_report(&report);

@@ -2,10 +2,11 @@
 //!
 //! `headline` names the problem, and `status_text` prints its detail and fix.
 
+use peer_cluster::health::evaluation::JobSituation;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::status::ErrorReport;
+
 use crate::commands::inspect::status::StatusView;
-use crate::core::error_code::ErrorCode;
-use crate::core::health::evaluation::JobSituation;
-use crate::core::job::status::ErrorReport;
 
 pub(crate) struct Problem<'a> {
     /// The error that `detail` and `fix` come from, if there is one.

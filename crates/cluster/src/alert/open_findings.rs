@@ -1,0 +1,200 @@
+//! The tables that a comparison found different, or failed to compare. They are stored in the job's record, so that status and alerts
+//! need no database and survive a takeover.
+
+use std::collections::BTreeMap;
+
+use peer_replication::scope::job_scope::{ALL_TABLES, JobScope};
+use peer_replication::verify::report::VerifyReport;
+use peer_replication::verify::verdict::Verdict;
+use serde::{Deserialize, Serialize};
+
+use crate::job_table::register::Register;
+
+/// Further tables share the entry `ALL_TABLES`, which only a comparison or resync of the whole job closes.
+const TABLES_MAX: usize = 16;
+
+/// Any comparison can open a finding. Only a later comparison of the whole table, or a later resync, closes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenFindings {
+    version: u64,
+    /// By `schema.table` on the source.
+    #[serde(default)]
+    tables: BTreeMap<String, TableFinding>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct TableFinding {
+    verdict: Verdict,
+    /// RFC 3339, UTC.
+    found_at: String,
+    /// `VerifyReport::resync_version`.
+    resync_version: u64,
+    /// A resync makes the rows equal, but leaves some differences of the definition, such as a constraint that the target has dropped.
+    #[serde(default)]
+    needs_definition_check: bool,
+}
+
+impl OpenFindings {
+    /// Returns the greatest verdict; `None` if no finding is open.
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.tables.values().map(|finding| finding.verdict).max()
+    }
+
+    /// Takes in a comparison that has ended at `now` (RFC 3339, UTC), even if it ended early.
+    pub fn record(&mut self, report: &VerifyReport, now: &str) {
+        self.tables.retain(|name, finding| {
+            let is_compared = match report.tables.iter().find(|table| table.source == *name) {
+                Some(table) => table.is_complete() && report.order.reads_all_rows(),
+                None if name == ALL_TABLES => report.is_full_pass() && report.tables.iter().all(|table| table.is_complete()),
+                // The table has left the job.
+                None => report.is_full_pass(),
+            };
+            !is_compared || report.started_at < finding.found_at
+        });
+        for table in &report.tables {
+            let verdict = Verdict::of_table(table, &report.order);
+            if verdict != Verdict::Different && table.failure.is_none() {
+                continue;
+            }
+            let has_room = self.tables.len() < TABLES_MAX || self.tables.contains_key(&table.source);
+            let name = if has_room { &table.source } else { ALL_TABLES };
+            let finding = self.tables.entry(name.to_owned()).or_default();
+            finding.verdict = finding.verdict.max(verdict);
+            finding.needs_definition_check |= !table.definition_differences.is_empty() || table.failure.is_some();
+            finding.found_at = now.to_owned();
+            finding.resync_version = finding.resync_version.max(report.resync_version);
+        }
+    }
+
+    /// Closes the findings about rows that were resynchronized since. The target must have completed all requests of `scope`.
+    pub fn close_resynchronized(&mut self, scope: &JobScope) {
+        self.tables
+            .retain(|name, finding| finding.needs_definition_check || !scope.has_resync_after(name, finding.resync_version));
+    }
+
+    /// Returns the tables that were resynchronized since their findings, as `schema.table` or `ALL_TABLES`.
+    pub fn resynchronized(&self, scope: &JobScope) -> Vec<String> {
+        let findings = self
+            .tables
+            .iter()
+            .filter(|(name, finding)| scope.has_resync_after(name, finding.resync_version));
+        findings.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Replaces the findings of `resynchronized` tables with those of `report`, which has compared their definitions again. A finding
+    /// that has changed since `before` stays.
+    pub fn replace_resynchronized(&mut self, before: &Self, scope: &JobScope, report: &VerifyReport, now: &str) {
+        let compared = before.resynchronized(scope);
+        self.tables
+            .retain(|name, finding| !compared.contains(name) || before.tables.get(name) != Some(finding));
+        self.record(report, now);
+    }
+
+    /// Returns the next version of the register; `None` if `change` changes nothing.
+    pub fn changed(&self, change: impl FnOnce(&mut Self)) -> Option<Self> {
+        let mut next = self.clone();
+        change(&mut next);
+        next.version += 1;
+        (next.tables != self.tables).then_some(next)
+    }
+}
+
+impl Register for OpenFindings {
+    const FIELD: &'static str = "verdict";
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_replication::scope::selection::Selection;
+    use peer_replication::verify::report::TableResult;
+
+    use super::*;
+
+    fn report(tables: usize, differences: u64, started_at: &str) -> VerifyReport {
+        let table = |number| TableResult {
+            source: format!("s.t{number}"),
+            differences,
+            is_done: true,
+            ..TableResult::default()
+        };
+        VerifyReport {
+            tables: (0..tables).map(table).collect(),
+            started_at: started_at.into(),
+            resync_version: 2,
+            is_done: true,
+            ..VerifyReport::default()
+        }
+    }
+
+    fn different(tables: usize) -> OpenFindings {
+        let mut findings = OpenFindings::default();
+        findings.record(&report(tables, 1, "1"), "2");
+        findings
+    }
+
+    #[test]
+    fn only_a_later_and_complete_comparison_closes_a_finding() {
+        let verdict_after = |change: fn(&mut VerifyReport)| {
+            let mut findings = different(1);
+            let mut clean = report(1, 0, "3");
+            change(&mut clean);
+            findings.record(&clean, "4");
+            findings.verdict()
+        };
+        assert_eq!(verdict_after(|_| {}), None);
+        let gaps: [fn(&mut VerifyReport); 5] = [
+            |report| report.started_at = "1".into(),
+            |report| report.order.one_of = 20,
+            |report| report.order.definitions_only = true,
+            |report| report.tables[0].unsettled = 1,
+            |report| report.tables[0].failure = Some("".into()),
+        ];
+        assert_eq!(gaps.map(verdict_after), [Some(Verdict::Different); 5]);
+    }
+
+    #[test]
+    fn different_definition_is_closed_only_by_comparing_it_after_the_resync() {
+        let scope = JobScope::new(Vec::new(), Selection::default(), [(ALL_TABLES.to_owned(), 3)].into());
+        let definitions = |differences: usize, resync_version| {
+            let mut report = report(1, 0, "3");
+            report.order.definitions_only = true;
+            report.resync_version = resync_version;
+            report.tables[0].definition_differences = vec![String::new(); differences];
+            report
+        };
+        let mut before = OpenFindings::default();
+        before.record(&definitions(1, 2), "2");
+        before.close_resynchronized(&scope);
+        assert_eq!(before.resynchronized(&scope), ["s.t0"]);
+        let compared = |mut findings: OpenFindings, differences| {
+            findings.replace_resynchronized(&before, &scope, &definitions(differences, 3), "4");
+            (findings.verdict(), findings.resynchronized(&scope).len())
+        };
+        assert_eq!(compared(before.clone(), 0), (None, 0));
+        assert_eq!(compared(before.clone(), 1), (Some(Verdict::Different), 0));
+
+        let mut found_meanwhile = before.clone();
+        found_meanwhile.record(&definitions(1, 2), "3");
+        assert_eq!(compared(found_meanwhile, 0), (Some(Verdict::Different), 1));
+    }
+
+    #[test]
+    fn only_a_later_resync_of_the_table_closes_a_finding() {
+        let is_closed = |tables, request: &str, version| {
+            let mut findings = different(tables);
+            assert!(findings.tables.len() <= TABLES_MAX + 1);
+            findings.close_resynchronized(&JobScope::new(
+                Vec::new(),
+                Selection::default(),
+                [(request.to_owned(), version)].into(),
+            ));
+            findings.verdict().is_none()
+        };
+        assert!(is_closed(1, "s.t0", 3) && is_closed(100, ALL_TABLES, 3));
+        assert!(!is_closed(1, "s.t0", 2) && !is_closed(2, "s.t0", 3));
+    }
+}

@@ -1,0 +1,118 @@
+//! Collects from the job table what the checks for circular replication need to know about the other jobs.
+
+use peer_replication::check::circular::{OtherJob, finding, likely_tables, rings, sources};
+use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::check::guard_context::GuardContext;
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::JobSpec;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::job_table::merge::{EffectiveState, effective};
+use crate::job_table::record::JobRecord;
+
+/// The jobs that might form a ring with a job that is about to start. Collecting them from the job table is cheap. It is a
+/// separate step so that the slow check (`refusal`) can run elsewhere, without the job table.
+#[derive(Clone, Debug, Default)]
+pub struct PrecedingJobs {
+    /// The stored specs of the jobs that take precedence; empty if none of them writes to this job's source, which rules out a
+    /// ring.
+    specs: Vec<Value>,
+}
+
+impl PrecedingJobs {
+    /// Collects the jobs that take precedence over this one. If two jobs form a ring, the one that is already running wins. If
+    /// both or neither are running, the first by name wins.
+    pub fn new<'a>(record: &JobRecord, spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>) -> Self {
+        let is_running = |record: &JobRecord| record.claim.as_ref().is_some_and(|claim| !claim.is_released);
+        let goes_first = |other: &&JobRecord| match (is_running(other), is_running(record)) {
+            (true, false) => true,
+            (false, true) => false,
+            _ => other.name < record.name,
+        };
+        let others = table
+            .filter(|other| other.name != record.name && other.is_alive() && matches!(effective(other), EffectiveState::Run(_)));
+        let specs: Vec<&Value> = others
+            .filter(goes_first)
+            .filter_map(|other| Some(&other.newest_spec()?.1.spec))
+            .collect();
+        let home = sources(spec);
+        let writes_home = |spec: &&Value| {
+            let sink = &spec["sink"]["endpoint"];
+            home.iter().any(|(host, port)| {
+                sink["port"] == *port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == *host)
+            })
+        };
+        let is_alone = !specs.iter().any(writes_home);
+        Self {
+            specs: if is_alone {
+                Vec::new()
+            } else {
+                specs.into_iter().cloned().collect()
+            },
+        }
+    }
+
+    /// Returns why the job must not start; `None` if it may. Compiles the patterns of all rivals, which may take seconds.
+    pub fn refusal(&self, spec: &JobSpec) -> Option<Finding> {
+        let specs = self.specs.iter().filter_map(|text| JobSpec::deserialize(text).ok());
+        let others: Vec<OtherJob> = specs
+            .filter(|spec| spec.selection.compile().is_ok())
+            .map(|spec| OtherJob { spec, is_wanted: true })
+            .collect();
+        let own = likely_tables(spec, &others);
+        let finding = finding(spec, &rings(spec, &own, &others));
+        (finding.severity == Severity::Fail).then_some(finding)
+    }
+}
+
+/// Returns the job that a record describes; `None` if it is purged, or this version cannot read its spec.
+pub fn other_job(record: &JobRecord) -> Option<OtherJob> {
+    let (_, entry) = record.newest_spec().filter(|_| record.is_alive())?;
+    let spec = JobSpec::deserialize(&entry.spec).ok();
+    Some(OtherJob {
+        // Ignore a job whose patterns are too large to compile, because no peer can run it.
+        spec: spec.filter(|spec| spec.selection.compile().is_ok())?,
+        is_wanted: matches!(effective(record), EffectiveState::Run(_)),
+    })
+}
+
+/// Whether `other` reads from the target of `own`. If a job uses one address at both ends, such as `localhost`, that address
+/// refers to different servers and does not count as a match.
+fn reads_target_of(other: &JobSpec, own: &JobSpec) -> bool {
+    let target = own.sink.endpoint();
+    let is_target = |server: &DatabaseSpec| server.host.eq_ignore_ascii_case(&target.host) && server.port == target.port;
+    let reads = |job: &JobSpec| job.source.servers().iter().any(is_target);
+    let is_paired = own
+        .sink
+        .as_mysql()
+        .is_some_and(|sink| sink.reverse_job.as_ref() == Some(&other.name));
+    is_paired || reads(other) && !reads(own) && !is_target(other.sink.endpoint())
+}
+
+/// Builds the context from the job table. `resolve` replaces each database group in a job's spec with that group's primary.
+pub fn guard_context<'a>(
+    spec: &JobSpec,
+    table: impl Iterator<Item = &'a JobRecord>,
+    resolve: impl Fn(JobSpec) -> JobSpec,
+) -> GuardContext {
+    let has_guard = |record: &&JobRecord| {
+        let newest = record.newest_spec().filter(|_| record.is_alive());
+        newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)
+    };
+    let own = resolve(spec.clone());
+    let mut context = GuardContext::default();
+    for record in table.filter(has_guard) {
+        let other = record.job_spec().map(&resolve);
+        let Some(other) = other.filter(|other| other.sink.meta_schema() == own.sink.meta_schema()) else {
+            continue;
+        };
+        context.jobs.push(record.name.0.clone());
+        match record.claim.as_ref().and_then(|claim| claim.began.as_deref()) {
+            Some(began) if other.name == own.name => context.target_site.push(began.target_uuid.clone()),
+            Some(began) if reads_target_of(&other, &own) => context.target_site.push(began.source_uuid.clone()),
+            _ => {}
+        }
+    }
+    context
+}

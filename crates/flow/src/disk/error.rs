@@ -1,0 +1,91 @@
+//! Errors for the files under data_dir.
+//!
+//! `store` creates them. The command line reports those that occur at startup, and the job table reports failed writes. Nothing
+//! is repaired silently: a damaged file is never modified, and the operator decides what to do.
+
+use std::path::PathBuf;
+
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use thiserror::Error;
+
+/// An error of the local store. Previously stored data is always left unchanged.
+#[derive(Clone, Debug, Error)]
+pub enum StoreError {
+    /// A second process has the file open. Nothing was read or written.
+    #[error("`{path}` is open in another process")]
+    InUse { path: PathBuf },
+    /// The file is not a database, or its checksums are wrong. It was not changed.
+    #[error("`{path}` is damaged: {reason}")]
+    Damaged { path: PathBuf, reason: String },
+    /// The file has an unsupported format version. It was not changed.
+    #[error("`{path}` has format {found}, but this version of peer reads format {expected}")]
+    UnknownFormat { path: PathBuf, found: u64, expected: u64 },
+    #[error("cannot {operation} `{path}`: {reason}")]
+    Io {
+        operation: &'static str,
+        path: PathBuf,
+        reason: String,
+    },
+    /// A write could not be made durable, possibly because the disk is full. The old value remains. The database rejects further
+    /// writes until it is reopened.
+    #[error("cannot write to `{path}`: {reason}")]
+    Write { path: PathBuf, reason: String },
+}
+
+impl StoreError {
+    /// Returns how to handle the error. Store errors always need an operator.
+    pub fn disposition(&self) -> Disposition {
+        Disposition::Fatal
+    }
+
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::InUse { path } => Fault::new(
+                ErrorCode::DataDirLocked,
+                shown(path),
+                "another peer uses this data_dir",
+                "one process per data_dir",
+                "stop the other peer, or give this peer its own `data_dir`",
+            ),
+            Self::Damaged { path, reason } => Fault::new(
+                ErrorCode::DataFileCorrupt,
+                shown(path),
+                format!("a damaged file: {reason}"),
+                "a peer database that passes its integrity check",
+                format!(
+                    "move the file away (mv {0} {0}.damaged) and restart the peer. The peer gets a new id and recovers its \
+                     jobs from the other peers; positions are stored in the target databases. If this is the only peer, submit \
+                     its jobs again",
+                    path.display()
+                ),
+            ),
+            Self::UnknownFormat { path, found, expected } => Fault::new(
+                ErrorCode::UnknownDataFormat,
+                shown(path),
+                format!("format {found}, written by another version of peer"),
+                format!("format {expected}"),
+                "run the version of peer that wrote the file, or use an empty `data_dir`",
+            ),
+            Self::Io { operation, path, reason } => Fault::new(
+                ErrorCode::DataDirUnusable,
+                shown(path),
+                format!("cannot {operation}: {reason}"),
+                "a directory that this user can write to",
+                "correct the owner and mode of the directory, or set another `data_dir`",
+            ),
+            Self::Write { path, reason } => Fault::new(
+                ErrorCode::DataWriteFailed,
+                shown(path),
+                format!("cannot write: {reason}"),
+                "a durable write",
+                "check whether the disk that holds `data_dir` is full or failing, then try again",
+            ),
+        }
+    }
+}
+
+fn shown(path: &std::path::Path) -> String {
+    format!("`{}`", path.display())
+}

@@ -1,0 +1,149 @@
+//! Looks up the password and the trust settings for a login to a database or a broker.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::database::{self, DatabaseSpec, Secret, TlsMode};
+use peer_replication::scope::allowed_schemas::AllowedSchemas;
+use peer_replication::secret::secret_inventory::SecretInventory;
+use peer_replication::secret::secret_policy::SecretUse;
+
+use crate::login::secrets::{self, KnownPassword, SecretError, SecretStore};
+use crate::login::server_trust::{ServerTrust, SocketLogin};
+
+static STORE: OnceLock<SecretStore> = OnceLock::new();
+
+/// Sets the location of this process's secrets. Later calls have no effect.
+pub fn set_store(store: SecretStore) {
+    drop(STORE.set(store));
+}
+
+/// Returns the secrets that this process holds now; `None` if they cannot be listed.
+pub fn inventory() -> Option<SecretInventory> {
+    let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    STORE.get()?.inventory(&environment.collect()).ok()
+}
+
+pub struct Credentials {
+    /// The password; empty if the account has none.
+    pub password: String,
+    pub trust: ServerTrust,
+    pub schemas: AllowedSchemas,
+    /// A client certificate with its private key, as PEM.
+    pub client_identity: Option<String>,
+}
+
+impl Credentials {
+    /// Whether the secret identifies its server, by a certificate, a CA or a socket.
+    pub fn is_pinned(&self) -> bool {
+        self.trust.checks_certificate() || self.trust.socket.is_some()
+    }
+
+    pub fn socket(&self) -> Option<&Path> {
+        self.trust.socket.as_ref().map(|socket| socket.path.as_path())
+    }
+
+    /// Whether the actual password may be sent to a server that presents this certificate, on a connection that meets the job's
+    /// own TLS settings. A secret's CA is checked separately, by `tls::verify_issuer`.
+    pub fn trusts(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
+        match spec.password {
+            Secret::Text(_) | Secret::CommandLine(_) => database::verifies_identity(spec),
+            Secret::Named(_) if self.is_pinned() => {
+                shown.is_some_and(|shown| self.trust.certificates.iter().any(|one| one == shown))
+            }
+            // The secret pins no certificate, so a public CA must verify the host. A CA or certificate named in the job is not
+            // trusted here, because the job's author could use it to have the password sent to a server that they control.
+            Secret::Named(_) => spec.tls == TlsMode::VerifyIdentity && spec.tls_ca.is_none() && spec.tls_certificate.is_none(),
+        }
+    }
+}
+
+/// Returns the credentials for a login at this endpoint. The secret is reread on every call, and the password never appears in an
+/// error.
+pub fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, UnusableSecret> {
+    Ok(match &spec.password {
+        Secret::Named(name) => {
+            let known = find_secret(spec, name)?;
+            if known.policy.uses().iter().eq([&SecretUse::Mask]) {
+                let error = SecretError::Forbidden {
+                    name: name.clone(),
+                    allowed: known.policy.to_string(),
+                    wanted: "logging in".into(),
+                    option: "--use read".into(),
+                };
+                return Err(UnusableSecret::new(spec, error));
+            }
+            if let Some(socket) = known.trust.socket.as_ref().filter(|socket| socket.user != spec.user) {
+                let error = SecretError::OtherSocketUser {
+                    name: name.clone(),
+                    allowed: socket.user.clone(),
+                };
+                return Err(UnusableSecret::new(spec, error));
+            }
+            Credentials {
+                schemas: known.policy.schemas().clone(),
+                password: known.text,
+                client_identity: known.client_identity,
+                trust: known.trust,
+            }
+        }
+        Secret::CommandLine(login) => Credentials {
+            password: login.password.clone(),
+            trust: ServerTrust {
+                socket: login.socket.clone().map(|path| SocketLogin {
+                    path,
+                    user: spec.user.clone(),
+                }),
+                cleartext: login.allows_cleartext,
+                ..ServerTrust::default()
+            },
+            client_identity: None,
+            schemas: AllowedSchemas::default(),
+        },
+        Secret::Text(text) => Credentials {
+            password: text.clone(),
+            trust: ServerTrust::default(),
+            client_identity: None,
+            schemas: AllowedSchemas::default(),
+        },
+    })
+}
+
+pub fn find_secret(database: &DatabaseSpec, name: &str) -> Result<KnownPassword, UnusableSecret> {
+    let nowhere = SecretStore::new("secrets".into(), String::new());
+    let store = STORE.get().unwrap_or(&nowhere);
+    let endpoint = secrets::endpoint(&database.host, database.port);
+    let known = store.password(name, &endpoint, |variable| std::env::var(variable).ok());
+    known.map_err(|reason| UnusableSecret::new(database, reason))
+}
+
+/// This peer has no password that it is allowed to send to a database. Another peer may have such a password.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("no {} at `{address}`: {reason}", reason.purpose(user))]
+pub struct UnusableSecret {
+    /// `host:port`.
+    pub address: String,
+    pub user: String,
+    pub reason: Box<SecretError>,
+}
+
+impl UnusableSecret {
+    pub fn new(database: &DatabaseSpec, reason: SecretError) -> Self {
+        Self {
+            address: format!("{}:{}", database.host, database.port),
+            user: database.user.clone(),
+            reason: Box::new(reason),
+        }
+    }
+
+    pub fn fault(&self) -> Fault {
+        Fault::new(
+            self.reason.code(),
+            format!("database {}", self.address),
+            self.to_string(),
+            "",
+            self.reason.fix(),
+        )
+    }
+}

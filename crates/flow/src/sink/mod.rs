@@ -1,0 +1,250 @@
+//! The interface between the flow and each kind of sink.
+//!
+//! `flow` is responsible for delivering items to the sink. The sink decides how to group them, on which connections and in which
+//! form to write them, and how to handle schema changes and indexes. `sink_flow` drives a `Sink`, which `peer_mysql::sink` and `kafka`
+//! implement; the tests add a third that writes lines to a file. The kind is a type parameter, so there is no dynamic dispatch
+//! per row.
+
+pub mod live_limits;
+pub mod meter;
+pub mod series;
+pub mod verify_feed;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::check::finding::Finding;
+use peer_replication::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
+use peer_replication::job::resolve_request::ResolveRequest;
+use peer_replication::job::skip::Skips;
+use peer_replication::job::spec::{JobSpec, StartPoint};
+use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::stream::item::Item;
+use peer_replication::stream::progress::Progress;
+use peer_replication::stream::progress_edit::Resumption;
+use peer_replication::stream::resync_step::ResyncAnswer;
+use peer_schema::table::schema::SchemaId;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::byte_channel::ByteReceiver;
+use crate::disk::spill::SpillFolder;
+use crate::error::FlowError;
+use crate::sink::live_limits::LiveLimits;
+use crate::sink::meter::SinkMeter;
+
+/// The items that arrive from the source, in source order.
+pub type ItemReceiver = ByteReceiver<ReceivedItem>;
+
+/// The owner of a job on its target. Only the newest owner can commit. Progress is committed in the same transaction as the rows,
+/// so a crash neither loses nor repeats changes.
+pub trait Sink: Sized + Send {
+    type Spec: Send + Sync;
+
+    /// Gives a peer access to a job's fence and progress on the target without owning the job.
+    type Ownership: OwnershipStore;
+
+    fn ownership(spec: &Self::Spec) -> Self::Ownership;
+
+    /// Checks whether the target meets this job's requirements. Read-only.
+    fn precheck(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
+
+    /// Completes when this peer can no longer reach the target, or when the target's address has changed. It works independently
+    /// of any operation that the sink is waiting for.
+    fn unreachable(spec: &Self::Spec, meter: &SinkMeter) -> impl Future<Output = FlowError> + Send;
+
+    /// While the flow runs, diagnoses why the target keeps the job waiting, and reports the cause to `meter`.
+    fn diagnose(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
+        let _ = (spec, job, meter);
+        std::future::pending()
+    }
+
+    /// Takes over the job: acquires the fence with a new epoch, then reads the progress of earlier owners.
+    fn acquire(spec: &Self::Spec, request: AcquireRequest) -> impl Future<Output = Result<Self, FlowError>> + Send;
+
+    fn epoch(&self) -> Epoch;
+
+    /// The identifier that the target server reports for itself.
+    fn server_id(&self) -> &str;
+
+    fn progress(&self) -> &Progress;
+
+    /// Returns the number of conflicting rows so far.
+    fn conflicts(&self) -> u64 {
+        0
+    }
+
+    /// Returns how many previous owners in a row died right after acquiring the job, without committing anything.
+    fn previous_crashes(&self) -> u32 {
+        0
+    }
+
+    /// Records the peer that is about to run the source task, and returns that task's epoch.
+    fn record_source(&mut self, source: &NodeId) -> impl Future<Output = Result<SourceEpoch, FlowError>> + Send;
+
+    /// Applies items until they end or `stop` is cancelled. A commit in progress is completed; the remaining items will be sent
+    /// again.
+    fn apply(
+        &mut self,
+        job: &ApplyJob,
+        items: ItemReceiver,
+        report: &SinkReporter,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = Result<StreamEnd, FlowError>> + Send;
+
+    /// Keeps the connections alive while there is no source, and continues work that does not need one.
+    fn idle(&mut self, meter: &SinkMeter) -> impl Future<Output = Result<(), FlowError>> + Send;
+
+    /// Releases the job, so that the next owner does not have to wait.
+    fn release(self) -> impl Future<Output = Result<(), FlowError>> + Send;
+
+    /// Closes the connections and leaves the fence as it is.
+    fn close(self) -> impl Future<Output = ()> + Send;
+}
+
+/// Gives a peer access to the fences and progress of the jobs on one target, without owning those jobs.
+pub trait OwnershipStore: Send + Sync {
+    type Error: Into<FlowError> + Send;
+
+    /// Returns a job's fence; `None` if it was never acquired.
+    fn inspect(&self, job: &JobId) -> impl Future<Output = Result<Option<FenceRow>, Self::Error>> + Send;
+
+    /// Returns a job's progress and its conflicting rows.
+    fn inspect_progress(&self, job: &JobId) -> impl Future<Output = Result<TargetInspection, Self::Error>> + Send;
+
+    /// Returns the earlier incarnations of the job that this cluster left on the target, each with its instance id. They were
+    /// purged from the cluster but not from the target, so an owner that is unaware of the purge may still be writing.
+    fn earlier_incarnations(
+        &self,
+        request: &AcquireRequest,
+    ) -> impl Future<Output = Result<Vec<(JobId, JobInstanceId)>, Self::Error>> + Send;
+
+    /// Fences out the owner by raising the epoch. Afterwards, only a peer that has seen the new epoch can acquire the fence.
+    /// Returns `None` if the job never had an owner.
+    fn fence_out(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
+
+    /// Transfers the progress of another cluster or job instance to the requester, and fences out the previous owner. Returns
+    /// `None` if there is no such progress, or if the requester already owns it.
+    fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
+
+    /// Fences out the owner, and deletes the fence and progress. Returns false if there was nothing to delete. Refuses progress
+    /// that belongs to another cluster or job instance, because a silent owner may still depend on it.
+    fn purge(&self, request: &AcquireRequest) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+}
+
+/// The job settings and resources that a sink needs to apply one stream.
+#[derive(Clone, Debug)]
+pub struct ApplyJob {
+    /// The job's spec at the start of the stream, with the tables that the target's progress refers to.
+    pub spec: Arc<JobSpec>,
+    /// Limits and the conflict policy, which change while the sink runs.
+    pub limits: LiveLimits,
+    /// Number of restarts that operators have requested. If the job paused at a schema change, the next restart approves that
+    /// change.
+    pub restarts: u64,
+    /// Source transactions that an operator skipped.
+    pub skips: Skips,
+    pub resolve_request: Option<ResolveRequest>,
+    /// Used to derive the replica IDs with which the sink reads the target's binary log in two-way replication.
+    pub cluster_id: ClusterId,
+    /// Disk space for rows that wait too long to be kept in memory.
+    pub spill: SpillFolder,
+}
+
+impl ApplyJob {
+    /// Returns whether the job ends when its copy is complete. Always false while a change to the job's table selection is
+    /// pending.
+    pub fn ends_with_copy(&self, progress: &Progress) -> bool {
+        self.spec.source.start == StartPoint::SnapshotOnly
+            && !progress
+                .scope
+                .as_deref()
+                .is_some_and(|scope| self.limits.has_other_scope(scope))
+    }
+}
+
+/// Why a sink ended a stream, other than an error on the target.
+#[derive(Debug)]
+pub enum StreamEnd {
+    Stopped,
+    /// The stream ended. All complete transactions received before its end are committed.
+    Drained,
+    /// A schema change or a change to the job's table selection was committed. The next stream uses the new definitions.
+    SchemaChanged,
+    /// Rows with minimal images caused a conflict or must be compared, so they have to be sent again with full images.
+    FullImagesNeeded(FlowError),
+}
+
+/// Collects a sink's feedback for the source task, and its measurements for the job's status.
+#[derive(Debug)]
+pub struct SinkReporter {
+    meter: Arc<SinkMeter>,
+    applied: watch::Sender<u64>,
+    minimal: watch::Sender<Vec<SchemaId>>,
+    resumption: watch::Sender<Option<Resumption>>,
+    answers: watch::Sender<Vec<ResyncAnswer>>,
+}
+
+/// The feedback that a [`SinkReporter`] collects for the source.
+#[derive(Debug)]
+pub struct SinkFeedback {
+    /// Total credit, in bytes, for everything applied so far. Watchers are also notified after each commit.
+    pub consumed: watch::Receiver<u64>,
+    /// Tables for which minimal row images are sufficient.
+    pub minimal: watch::Receiver<Vec<SchemaId>>,
+    pub resumption: watch::Receiver<Option<Resumption>>,
+    /// See `answer_queue`.
+    pub answers: watch::Sender<Vec<ResyncAnswer>>,
+}
+
+impl SinkReporter {
+    pub fn new(meter: Arc<SinkMeter>) -> (Self, SinkFeedback) {
+        let reporter = Self {
+            meter,
+            applied: watch::Sender::default(),
+            minimal: watch::Sender::default(),
+            resumption: watch::Sender::default(),
+            answers: watch::Sender::default(),
+        };
+        let feedback = SinkFeedback {
+            consumed: reporter.applied.subscribe(),
+            minimal: reporter.minimal.subscribe(),
+            resumption: reporter.resumption.subscribe(),
+            answers: reporter.answers.clone(),
+        };
+        (reporter, feedback)
+    }
+
+    /// Lets the source continue after a committed schema change. Instead of calling this, a sink may end the stream with
+    /// [`StreamEnd::SchemaChanged`].
+    pub fn resume(&self, resumption: Resumption) {
+        self.resumption.send_replace(Some(resumption));
+    }
+
+    pub fn answer(&self, answer: ResyncAnswer) {
+        self.answers.send_modify(|answers| answers.push(answer));
+    }
+
+    pub fn meter(&self) -> &SinkMeter {
+        &self.meter
+    }
+
+    /// Returns credit to the source, which may then send that many more bytes.
+    pub fn grant_credit(&self, credit: u64) {
+        self.applied.send_modify(|total| *total += credit);
+    }
+
+    /// Tells the source which tables need only the key and the changed columns. The source sends full rows for all other tables.
+    pub fn accept_minimal_images(&self, tables: Vec<SchemaId>) {
+        self.minimal.send_replace(tables);
+    }
+}
+
+/// An item, and the credit that is released when it has been applied.
+#[derive(Debug)]
+pub struct ReceivedItem {
+    pub item: Item,
+    /// The batch's size on the link if this is the last item of its batch, otherwise 0.
+    pub credit: u64,
+}

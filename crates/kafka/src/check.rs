@@ -1,0 +1,223 @@
+//! Checks every prerequisite of a job on its Kafka cluster, and gives a fix for each (`peer check`).
+//!
+//! Called by `actors::targets` with the tables that were found on the source. The check creates no topic and does not disturb a
+//! running job. It writes a single record and aborts it. The record goes to the meta topic, because in a data topic it would be
+//! visible to `read_uncommitted` consumers.
+
+use std::collections::BTreeMap;
+
+use peer_flow::login::login_checks::{check_secret, is_loopback};
+use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::overlap;
+use peer_replication::check::report::{CheckRequest, TableFacts};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::database::TlsMode;
+use peer_replication::job::kafka::commands::acl_commands;
+use peer_replication::job::kafka::kafka_sink::KafkaSink;
+
+use crate::client::cluster::{KafkaClient, TopicFacts};
+use crate::client::error::ClientError;
+use crate::connection::{connect, producer_settings};
+use crate::error::KafkaError;
+use crate::format::encoder::Encoder;
+use crate::meta_topic;
+use crate::state::fence::FenceRefusal;
+use crate::topics::{self, RequiredTopic};
+
+pub async fn check(sink: &KafkaSink, question: &CheckRequest) -> Vec<Finding> {
+    let mut check = ClusterCheck {
+        sink,
+        question,
+        findings: Vec::new(),
+    };
+    let outcome = check.run().await;
+    check.note(outcome);
+    check.findings
+}
+
+struct ClusterCheck<'a> {
+    sink: &'a KafkaSink,
+    question: &'a CheckRequest,
+    findings: Vec<Finding>,
+}
+
+impl ClusterCheck<'_> {
+    /// Runs all checks. An error stops the run and becomes the last finding.
+    async fn run(&mut self) -> Result<(), KafkaError> {
+        self.check_login();
+        let client = connect(self.sink).await?;
+        let found = format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count());
+        self.findings.push(Check::new(ErrorCode::KafkaUnreachable, "Kafka").ok(found));
+        let encoder = self.check_format();
+        let mut needed = RequiredTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
+        needed.push(RequiredTopic::meta(self.sink));
+        let found = topics::describe(&client, &needed).await?;
+        self.check_topics(&client, &needed, &found).await?;
+        self.check_meta_topic(&client, &found).await?;
+        self.check_transaction(&client, found.contains_key(&self.sink.meta_topic))
+            .await
+    }
+
+    fn check_login(&mut self) {
+        let endpoint = &self.sink.endpoint;
+        if !endpoint.user.is_empty() {
+            self.findings.push(check_secret(&self.question.spec, endpoint, "target"));
+        }
+        if endpoint.tls != TlsMode::VerifyIdentity && !is_loopback(&endpoint.host) {
+            self.warn(
+                ErrorCode::KafkaDeliveryRisk,
+                "connection to Kafka",
+                "the identity of the brokers is not verified",
+                "TLS with a verified certificate",
+                "tls = \"verify-identity\" under [sink]",
+            );
+        }
+    }
+
+    /// Returns the encoder of the job's tables; `None` if they are not known, or the format refuses them.
+    fn check_format(&mut self) -> Option<Encoder> {
+        let source = self.question.source.as_ref()?;
+        self.findings.extend(overlap::findings(
+            &source.job_tables(&self.question.spec),
+            &self.question.writers,
+            &self.question.visible,
+        ));
+        let encoder = Encoder::new(
+            &self.sink.records,
+            &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),
+        );
+        let encoder = self.note(encoder.map_err(KafkaError::from))?;
+        for (table, found, fix) in encoder.warnings() {
+            self.warn(
+                ErrorCode::KafkaFormat,
+                &format!("records of {table}"),
+                &found,
+                "records that preserve every source value",
+                &fix,
+            );
+        }
+        Some(encoder)
+    }
+
+    async fn check_topics(
+        &mut self,
+        client: &KafkaClient,
+        needed: &[RequiredTopic<'_>],
+        found: &BTreeMap<String, TopicFacts>,
+    ) -> Result<(), KafkaError> {
+        let unfit = needed
+            .iter()
+            .filter(|topic| self.note(topic.validate(found.get(topic.name()))).is_none())
+            .count();
+        let missing = topics::missing(needed, found);
+        if unfit == 0 {
+            client.create_topics(&missing, true).await?;
+            let found = format!("{} exist, {} will be created", found.len(), missing.len());
+            self.findings.push(Check::new(ErrorCode::KafkaTopic, "topics").ok(found));
+        }
+        if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_accessible) {
+            return Err(ClientError::Denied(
+                format!(
+                    "the user lacks the Read or Write permission on topic \
+                `{name}`"
+                )
+                .into(),
+            )
+            .into());
+        }
+        let of_existing = found
+            .iter()
+            .find(|(_, facts)| facts.replicas.min(facts.min_insync_replicas) < 2)
+            .map(|(name, _)| name);
+        let of_new = missing
+            .first()
+            .filter(|topic| topic.replicas.is_none_or(|replicas| replicas < 3))
+            .map(|topic| &topic.name);
+        if let Some(name) = of_existing.or(of_new) {
+            self.warn(
+                ErrorCode::KafkaDeliveryRisk,
+                "replicas of the topics",
+                &format!("a commit to `{name}` may be stored on only one broker, and is lost if that broker fails"),
+                "3 replicas and min.insync.replicas=2",
+                "set replication = 3 under [sink.topics] so that new topics are created with the expected settings",
+            );
+        }
+        Ok(())
+    }
+
+    async fn check_meta_topic(&mut self, client: &KafkaClient, found: &BTreeMap<String, TopicFacts>) -> Result<(), KafkaError> {
+        let content = meta_topic::read(client, self.sink).await?;
+        if let Some(other) = content
+            .fence()?
+            .filter(|fence| !fence.is_purged() && !fence.has_progress_of(&self.question.spec.name))
+        {
+            return Err(FenceRefusal::OtherJob(other.job().name).into());
+        }
+        for (topic, first) in content.partitions() {
+            if let Some(now) = found.get(&topic).filter(|now| now.partitions != first) {
+                self.warn(
+                    ErrorCode::KafkaDeliveryRisk,
+                    &format!("topic {topic}"),
+                    &format!(
+                        "{} partitions: old and new records with the same key may be in different partitions",
+                        now.partitions
+                    ),
+                    &format!("the same number of partitions as when the job started ({first})"),
+                    "let consumers read the old records first, or copy into new topics",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_transaction(&mut self, client: &KafkaClient, has_meta_topic: bool) -> Result<(), KafkaError> {
+        let mut settings = producer_settings(self.sink);
+        // Using the job's own transactional id would fence its owner.
+        settings.transactional_id.push_str(":check");
+        let trying = async {
+            let mut producer = client.producer(settings).await?;
+            if has_meta_topic {
+                producer
+                    .send(
+                        &self.sink.meta_topic.as_str().into(),
+                        0,
+                        Some("check".into()),
+                        None,
+                        Vec::new(),
+                    )
+                    .await?;
+                producer.abort().await?;
+            }
+            Ok(())
+        };
+        match trying.await {
+            // Only a concurrent check of the same job can have fenced this producer, and that check has the same permissions.
+            Ok(()) | Err(ClientError::Fenced(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.findings.push(
+            Check::new(ErrorCode::KafkaNotAuthorized, "transactions")
+                .ok("allowed; consumers need isolation.level=read_committed to see each row once"),
+        );
+        Ok(())
+    }
+
+    /// Returns the value on success. On failure, records the error as a finding and returns `None`.
+    fn note<T>(&mut self, outcome: Result<T, KafkaError>) -> Option<T> {
+        let mut finding = match outcome {
+            Ok(value) => return Some(value),
+            Err(error) => Finding::from_fault(error.fault()),
+        };
+        if finding.id == ErrorCode::KafkaNotAuthorized {
+            finding.fix = format!("{}; `peer grants` prints these commands", acl_commands(self.sink).join("; ")).into();
+        }
+        if !self.findings.contains(&finding) {
+            self.findings.push(finding);
+        }
+        None
+    }
+
+    fn warn(&mut self, code: ErrorCode, object: &str, found: &str, expected: &str, fix: &str) {
+        self.findings.push(Check::new(code, object).warn(found, expected, fix));
+    }
+}

@@ -1,0 +1,85 @@
+//! Connects to a job's Kafka cluster with the job's settings and this machine's secrets.
+//!
+//! Everything else in `kafka` gets its clients and producers from here.
+
+use peer_flow::login::credentials::{Credentials, credentials_of};
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
+use peer_replication::job::kafka::kafka_sink::{KafkaSink, SaslMechanism};
+use peer_schema::stable_hash::hex256;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+
+use crate::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
+use crate::client::producer::ProducerSettings;
+use crate::error::KafkaError;
+
+/// Connects and logs in. The secret is reread on every call.
+///
+/// # Errors
+/// The secret is not bound to these brokers, or no broker accepts the connection.
+pub async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
+    let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
+    let credentials = credentials(sink)?;
+    let settings = ClientSettings {
+        brokers: sink.brokers().iter().map(address).collect(),
+        tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
+            ca_pem: tls_ca.clone(),
+            verifies: *tls != TlsMode::Required,
+            identity_pem: credentials.client_identity.clone(),
+        }),
+        login: if user.is_empty() {
+            None
+        } else {
+            Some(login(sink, credentials)?)
+        },
+    };
+    Ok(KafkaClient::connect(settings).await?)
+}
+
+pub fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
+    ProducerSettings {
+        transactional_id: sink.transactional_id(),
+        compression: sink.compression.into(),
+        transaction_timeout: sink.transaction_timeout(),
+        record_bytes_max: sink.message_bytes(),
+    }
+}
+
+/// Returns the password and the client certificate. If they come from a secret, that secret must be bound to every bootstrap broker.
+fn credentials(sink: &KafkaSink) -> Result<Credentials, KafkaError> {
+    let credentials = credentials_of(&sink.endpoint)?;
+    for broker in &sink.other_brokers {
+        credentials_of(&sink.endpoint.at(broker))?;
+    }
+    let is_pinned_ca = sink.endpoint.tls_ca.is_some() && may_receive_password(&sink.endpoint, &credentials);
+    if credentials.is_pinned() && !is_pinned_ca {
+        return Err(KafkaError::UnpinnedCa);
+    }
+    match sink.endpoint.certificate_secret() {
+        Some(name) if credentials.client_identity.is_none() => Err(KafkaError::NoClientCertificate(name.to_owned())),
+        _ => Ok(credentials),
+    }
+}
+
+fn login(sink: &KafkaSink, credentials: Credentials) -> Result<SaslLogin, KafkaError> {
+    let mechanism = match sink.sasl {
+        SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
+        SaslMechanism::Plain => "PLAIN",
+        SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
+        SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
+    };
+    Ok(SaslLogin {
+        mechanism,
+        user: sink.endpoint.user.clone(),
+        password: credentials.password,
+    })
+}
+
+/// Whether the password may be sent to this broker. A CA named in the job file is trusted only if the secret also pins that CA.
+/// Otherwise the job's author could have the secret's password sent to a broker that they control.
+fn may_receive_password(broker: &DatabaseSpec, credentials: &Credentials) -> bool {
+    let mut authorities = CertificateDer::pem_slice_iter(broker.tls_ca.as_deref().unwrap_or_default().as_bytes());
+    matches!(broker.password, Secret::Text(_))
+        || broker.tls == TlsMode::VerifyIdentity
+            && authorities.all(|ca| ca.is_ok_and(|ca| credentials.trusts(broker, Some(&hex256(&ca)))))
+}

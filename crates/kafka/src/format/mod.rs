@@ -1,0 +1,24 @@
+//! Rows as Kafka records, in the JSON formats of Debezium, Canal and Maxwell (docs/reference/kafka-formats.md).
+//!
+//! `encoder` is the entry point, and handles what is common to all formats: topic, partition, order and size limit. Each
+//! format is an `envelope::Envelope`.
+
+mod canal;
+mod column;
+mod debezium;
+mod declaration;
+pub mod encoder;
+mod envelope;
+pub mod error;
+mod geometry;
+mod jdbc_type;
+mod json_writer;
+mod maxwell;
+mod oversized;
+pub mod partition;
+pub mod record;
+mod row_writer;
+mod table;
+mod temporal;
+pub mod topic_list;
+mod transaction;

@@ -1,0 +1,223 @@
+//! The format-independent view of a table: its columns, key, topic and partitioning.
+
+use std::fmt::Display;
+
+use peer_replication::job::kafka::spec::{ColumnLists, Partitioning, RecordSpec};
+use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::transform::ColumnRole;
+
+use crate::format::column::RecordColumn;
+use crate::format::declaration::declared_columns;
+use crate::format::error::FormatError;
+use crate::format::json_writer::JsonWriter;
+use crate::format::partition::partition_hash;
+use crate::format::record::{FormatWarning, Record};
+use crate::format::topic_list::TopicList;
+
+/// The raw bytes of each column of a row; `None` for NULL.
+pub type RawValues<'a> = [Option<&'a [u8]>];
+
+#[derive(Debug)]
+pub enum PartitionRule {
+    Table,
+    Key,
+    Columns(Vec<usize>),
+}
+
+#[derive(Debug)]
+pub struct RecordTable {
+    index: usize,
+    schema: TableSchema,
+    full_name: String,
+    layout: RowLayout,
+    columns: Vec<RecordColumn>,
+    key: Vec<usize>,
+    partition_rule: PartitionRule,
+    topic: usize,
+}
+
+impl RecordTable {
+    /// Builds the table that has position `index` among the encoder's tables, and registers its topic.
+    pub fn new(index: usize, schema: &TableSchema, spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+        let name = &schema.name;
+        let columns = declared_columns(schema).map(|(column, declaration)| RecordColumn::new(name, column, declaration));
+        let mut key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
+        let origin = (0..schema.columns.len()).filter(|at| schema.role(*at) == Some(ColumnRole::Origin));
+        if schema.key.is_none() && origin.clone().next().is_some() {
+            return Err(FormatError::KeylessShard { table: name.clone() });
+        }
+        let missing: Vec<usize> = origin.filter(|at| !key.is_empty() && !key.contains(at)).collect();
+        key.splice(..0, missing);
+        let partition_rule = match selected_columns(schema, &spec.partition_columns, "partition_columns")? {
+            Some(columns) => PartitionRule::Columns(columns),
+            None if key.is_empty() || spec.partition == Partitioning::Table => PartitionRule::Table,
+            None => PartitionRule::Key,
+        };
+        Ok(Self {
+            index,
+            schema: schema.clone(),
+            full_name: full_name(name),
+            layout: RowLayout::new(schema),
+            columns: columns.collect::<Result<_, _>>()?,
+            key,
+            partition_rule,
+            topic: topics.add(
+                spec.topic.render(&spec.topic_prefix, name),
+                &spec.topic.tables_like(name),
+                false,
+            )?,
+        })
+    }
+
+    /// Returns the table's index in the encoder. Formats use it to look up their per-table state.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    pub fn schema(&self) -> &TableSchema {
+        &self.schema
+    }
+
+    pub fn name(&self) -> &TableName {
+        &self.schema.name
+    }
+
+    /// Returns `schema.table`.
+    pub fn full_name(&self) -> &str {
+        &self.full_name
+    }
+
+    pub fn columns(&self) -> &[RecordColumn] {
+        &self.columns
+    }
+
+    /// Returns the ordinals of the columns in a record's key. There are none if the table has no key.
+    pub fn key(&self) -> &[usize] {
+        &self.key
+    }
+
+    pub fn key_names(&self) -> impl Iterator<Item = &str> {
+        self.key.iter().map(|at| self.columns[*at].name())
+    }
+
+    pub fn partition_rule(&self) -> &PartitionRule {
+        &self.partition_rule
+    }
+
+    pub fn partition_hash(&self) -> u32 {
+        partition_hash(self.full_name.as_bytes())
+    }
+
+    pub fn topic(&self) -> usize {
+        self.topic
+    }
+
+    /// Returns the ordinals of the columns that determine a record's key and partition.
+    pub fn routing_columns(&self) -> impl Iterator<Item = usize> {
+        let chosen = match &self.partition_rule {
+            PartitionRule::Columns(columns) => columns.as_slice(),
+            PartitionRule::Table | PartitionRule::Key => &[],
+        };
+        self.key.iter().chain(chosen).copied()
+    }
+
+    pub fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
+        self.layout.values(row).map_err(|error| self.corrupt_row(error))
+    }
+
+    /// Returns a record that concerns the whole table. If the table's rows all go to one partition, the record goes there too,
+    /// and so stays in order with them. Otherwise it goes to partition 0.
+    pub fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
+        Record {
+            topic: self.topic,
+            partition_hash: match self.partition_rule {
+                PartitionRule::Table => self.partition_hash(),
+                PartitionRule::Key | PartitionRule::Columns(_) => 0,
+            },
+            key: key.map(JsonWriter::into_bytes),
+            value: Some(value.into_bytes()),
+            headers: Vec::new(),
+        }
+    }
+
+    pub fn corrupt_row(&self, reason: impl Display) -> FormatError {
+        FormatError::DamagedRow {
+            table: self.name().clone(),
+            reason: reason.to_string(),
+        }
+    }
+
+    /// Returns the table's warnings that apply to every format.
+    pub fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
+        let fix = "convert the column to utf8mb4 if it contains any of the characters listed in docs/reference/kafka-formats.md";
+        let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
+        of_charsets
+            .map(move |what| (self.name().clone(), what, fix.into()))
+            .chain(self.partition_warning())
+    }
+
+    /// Returns a warning if records with the same key can end up in different partitions.
+    fn partition_warning(&self) -> Option<FormatWarning> {
+        let outside = self
+            .routing_columns()
+            .find(|at| !self.key.is_empty() && !self.key.contains(at))?;
+        let column = self.columns[outside].name();
+        Some((
+            self.name().clone(),
+            format!(
+                "partition column `{column}` is not part of the key: if its value changes, the row's records may be consumed \
+                 out of order"
+            ),
+            "partition only by columns that never change, or add the column to `key_columns`".into(),
+        ))
+    }
+}
+
+/// Returns the column names of the table's MySQL key.
+pub fn own_key_names(table: &TableSchema) -> impl Iterator<Item = &str> {
+    own_key(table).into_iter().map(|at| table.columns[at].name.as_str())
+}
+
+/// Returns the ordinals of the table's MySQL key. Without a primary key, this is the first suitable unique key in the definition,
+/// as in Debezium. It may differ from the key that `peer` uses for the copy.
+fn own_key(table: &TableSchema) -> Vec<usize> {
+    match &table.key {
+        None => Vec::new(),
+        Some(key) if key.index == "PRIMARY" => key.columns.clone(),
+        Some(key) => {
+            let ordinal = |name: &str| {
+                table
+                    .columns
+                    .iter()
+                    .position(|column| column.name == name && !column.is_nullable)
+            };
+            let mut unique = table.definition.indexes.iter().filter(|index| index.is_unique());
+            let first = unique.find_map(|index| index.whole_columns()?.into_iter().map(ordinal).collect());
+            first.unwrap_or_else(|| key.columns.clone())
+        }
+    }
+}
+
+fn full_name(name: &TableName) -> String {
+    format!("{}.{}", name.schema, name.table)
+}
+
+/// Returns the ordinals of the columns that an option lists; `None` if the option has no entry for the table.
+fn selected_columns(table: &TableSchema, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
+    let ordinal = |name: &String| {
+        let mut columns = table.columns.iter();
+        let found = columns.position(|column| column.name.to_lowercase() == name.to_lowercase());
+        // A before image has no commit time.
+        found
+            .filter(|at| table.is_compared(*at))
+            .ok_or_else(|| FormatError::UnknownColumn {
+                table: table.name.clone(),
+                column: name.clone(),
+                option,
+            })
+    };
+    let names = lists.get(&full_name(&table.name));
+    names.map(|names| names.iter().map(ordinal).collect()).transpose()
+}

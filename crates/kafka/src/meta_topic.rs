@@ -1,0 +1,174 @@
+//! Reads a job's meta topic, and takes exclusive write access to it (docs/algorithms/kafka.md#takeover).
+//!
+//! Used by `owner` and, for operator commands, by `ownership`. `state` defines what the records mean.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use peer_replication::job::kafka::kafka_sink::KafkaSink;
+use tracing::{info, warn};
+
+use crate::client::cluster::{KafkaClient, ReadLimit};
+use crate::client::error::ClientError;
+use crate::client::producer::KafkaProducer;
+use crate::connection::producer_settings;
+use crate::error::KafkaError;
+use crate::record_writer::RecordWriter;
+use crate::state::hanging::HangingTransaction;
+use crate::state::meta::{MetaContent, MetaRecord, TAKEOVER};
+use crate::topics::{self, RequiredTopic};
+
+/// Returns what is committed in the meta topic, without disturbing its owner. A topic that does not exist is empty.
+pub async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
+    let topic = [RequiredTopic::meta(sink)];
+    let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
+        return Ok(MetaContent::default());
+    };
+    topic[0].validate(Some(&found))?;
+    let values = client.read_compacted(&sink.meta_topic, ReadLimit::Stable).await?;
+    let writer = values
+        .get(TAKEOVER)
+        .and_then(|mark| serde_json::from_slice::<(String, u64)>(mark).ok());
+    let content = MetaContent::from(values);
+    match writer {
+        // Refuse a changed transactional id, because a producer with the new id would not fence the topic's previous writer.
+        Some((id, _)) if id != sink.transactional_id() && content.fence()?.is_some_and(|fence| !fence.is_purged()) => {
+            Err(KafkaError::Meta(format!(
+                "the topic was written with the transactional id `{id}`, but `transactional_id_prefix` gives a different id"
+            )))
+        }
+        _ => Ok(content),
+    }
+}
+
+/// The job's only producer, together with the committed content of the meta topic.
+#[derive(Debug)]
+pub struct MetaWriter {
+    producer: RecordWriter,
+    topic: Arc<str>,
+    content: MetaContent,
+}
+
+impl MetaWriter {
+    /// Takes over the job's transactional id, and only then reads the topic. The takeover ends the previous owner's open
+    /// transaction and prevents that owner from starting new ones. `seen` is the result of an earlier `read`.
+    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
+        let mut producer = start_producer(client, sink, seen).await?;
+        let topic = sink.meta_topic.as_str().into();
+        // A broker that has just lost the partition's leadership may return a stale end offset. Commit a unique record first,
+        // because reading it back proves that the read is complete.
+        let mark = Bytes::from(serde_json::json!([sink.transactional_id(), rand::random::<u64>()]).to_string());
+        producer
+            .send(&topic, 0, Some(TAKEOVER.into()), Some(mark.clone()), Vec::new())
+            .await?;
+        producer.commit().await?;
+        let values = client.read_compacted(&topic, ReadLimit::HighWatermark).await?;
+        if values.get(TAKEOVER) != Some(&mark) {
+            return Err(ClientError::Fenced(
+                format!(
+                    "the last takeover record in the topic `{topic}` was not written by this \
+                peer"
+                )
+                .into(),
+            )
+            .into());
+        }
+        Ok(Self {
+            producer: RecordWriter::Kafka(producer),
+            topic,
+            content: values.into(),
+        })
+    }
+
+    /// Returns a writer for standard output, which keeps its progress only in memory.
+    pub fn for_stdout() -> Self {
+        Self {
+            producer: RecordWriter::stdout(),
+            topic: Arc::default(),
+            content: MetaContent::default(),
+        }
+    }
+
+    pub fn content(&self) -> &MetaContent {
+        &self.content
+    }
+
+    /// Returns the producer, for the records that the next commit includes.
+    pub fn producer(&mut self) -> &mut RecordWriter {
+        &mut self.producer
+    }
+
+    /// Adds these records to the open transaction and commits it.
+    pub async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
+        self.producer.commit(&self.topic, &records).await?;
+        self.content.apply(records);
+        Ok(())
+    }
+}
+
+/// Starts a producer and ends any hanging transactions, so that its markers cannot commit or abort its predecessors' records
+/// (docs/algorithms/kafka.md#hanging).
+async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<KafkaProducer, KafkaError> {
+    let topics: Vec<_> = seen.partitions().into_keys().chain([sink.meta_topic.clone()]).collect();
+    // Starting a producer erases the last transaction's outcome, which is needed to repair a hanging transaction. So first wait
+    // until every partition has a leader and can be repaired.
+    client.await_leaders(&topics).await?;
+    let last = client.last_transaction(&sink.transactional_id()).await?;
+    let mut producer = client.producer(producer_settings(sink)).await?;
+    let last = last.filter(|_| producer.has_epoch_per_transaction());
+    let hanging = client.hanging_transactions(&topics, &producer).await?;
+    if let Some(unknown) = hanging.iter().find(|each| !last.is_some_and(|last| each.is_part_of(last))) {
+        return Err(KafkaError::Hanging(unknown.clone()));
+    }
+    if let Some(last) = last.filter(|_| !hanging.is_empty()) {
+        rewrite_markers(&mut producer, &hanging, last.is_committed).await?;
+    }
+    Ok(producer)
+}
+
+/// Writes the missing markers to these partitions with an empty transaction.
+async fn rewrite_markers(
+    producer: &mut KafkaProducer,
+    hanging: &[HangingTransaction],
+    is_commit: bool,
+) -> Result<(), KafkaError> {
+    for HangingTransaction {
+        topic,
+        partition,
+        start_offset,
+        ..
+    } in hanging
+    {
+        warn!(
+            topic,
+            partition,
+            start_offset,
+            is_commit,
+            "Kafka has lost the marker of a transaction, so the marker is being written again"
+        );
+    }
+    let partitions: Vec<_> = hanging
+        .iter()
+        .map(|each| (Arc::from(each.topic.as_str()), each.partition))
+        .collect();
+    producer.add_partitions(&partitions).await?;
+    if is_commit {
+        producer.commit().await?;
+    } else {
+        producer.abort().await?;
+    }
+    info!("the lost markers were written again");
+    Ok(())
+}
+
+/// Returns this machine's time in Unix microseconds. Kafka has no server clock that a client could query.
+pub fn now_us() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Returns this machine's time in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    now_us() / 1000
+}

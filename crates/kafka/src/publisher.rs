@@ -1,0 +1,104 @@
+//! Encodes changes of a set of tables, and sends the records to the right partition of the right topic.
+//!
+//! `applier` creates one publisher for each set of table definitions. The publisher never commits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use peer_replication::job::kafka::kafka_sink::KafkaSink;
+use peer_schema::table::schema::TableSchema;
+
+use crate::client::cluster::KafkaClient;
+use crate::connection::producer_settings;
+use crate::error::KafkaError;
+use crate::format::encoder::Encoder;
+use crate::format::error::FormatError;
+use crate::format::record::Record;
+use crate::record_writer::RecordWriter;
+use crate::topics::{self, RequiredTopic};
+
+/// Bytes of a topic's size limit that are reserved for the batch header and compression framing. A further 1/512 of the limit is
+/// reserved as well.
+const BATCH_OVERHEAD_BYTES: usize = 256;
+
+#[derive(Debug)]
+pub struct Publisher {
+    encoder: Encoder,
+    /// Name and partition count of each of the encoder's topics.
+    topics: Vec<(Arc<str>, u32)>,
+    /// Records that were encoded and are not sent yet.
+    records: Vec<Record>,
+}
+
+impl Publisher {
+    /// Creates a publisher for these source tables, and creates any of their topics that are missing. `SchemaId(n)` refers to the
+    /// n-th table. `written` holds the partition counts of the topics that the job has already written to.
+    pub async fn open(
+        client: Option<&KafkaClient>,
+        sink: &KafkaSink,
+        tables: &[TableSchema],
+        written: &BTreeMap<String, u32>,
+    ) -> Result<Self, KafkaError> {
+        let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+        let mut encoder = Encoder::new(&sink.records, &tables)?;
+        let Some(client) = client else {
+            let topics = vec![(Arc::default(), 1); encoder.topics().len()];
+            return Ok(Self {
+                encoder,
+                topics,
+                records: Vec::new(),
+            });
+        };
+        let facts = topics::ensure(client, &RequiredTopic::for_format(sink, encoder.topics()), written).await?;
+        let mut topics = Vec::new();
+        for (at, facts) in facts.iter().enumerate() {
+            let limit = facts.record_bytes_max.min(producer_settings(sink).largest_record_bytes());
+            encoder.limit_record_bytes(at, limit.saturating_sub(BATCH_OVERHEAD_BYTES + limit / 512));
+            topics.push((encoder.topics()[at].name.as_str().into(), facts.partitions.max(1)));
+        }
+        Ok(Self {
+            encoder,
+            topics,
+            records: Vec::new(),
+        })
+    }
+
+    pub fn partitions(&self) -> BTreeMap<String, u32> {
+        self.topics
+            .iter()
+            .map(|(name, partitions)| (name.to_string(), *partitions))
+            .collect()
+    }
+
+    /// Calls `encode` to queue records for the next `send`.
+    pub fn encode(
+        &mut self,
+        encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
+    ) -> Result<(), FormatError> {
+        encode(&mut self.encoder, &mut self.records)
+    }
+
+    pub fn discard(&mut self) {
+        self.records.clear();
+    }
+
+    /// Sends the queued records in the open transaction, and returns their size in bytes. Waits while the producer's buffer is
+    /// full.
+    pub async fn send(&mut self, producer: &mut RecordWriter) -> Result<u64, KafkaError> {
+        let mut bytes = 0;
+        for record in self.records.drain(..) {
+            bytes += record.bytes() as u64;
+            let (topic, partitions) = &self.topics[record.topic];
+            producer
+                .send(
+                    topic,
+                    record.partition_hash % partitions,
+                    record.key,
+                    record.value,
+                    record.headers,
+                )
+                .await?;
+        }
+        Ok(bytes)
+    }
+}

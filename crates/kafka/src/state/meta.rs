@@ -1,0 +1,271 @@
+//! What a job's meta topic holds, and how that is written as records (docs/algorithms/kafka.md#meta-topic).
+//!
+//! The meta topic is the Kafka equivalent of `peer_meta` on a MySQL target. Keys are text and values are JSON, so that they are
+//! readable in a console consumer.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use peer_replication::ids::{Epoch, Seq};
+use peer_replication::scope::job_scope::JobScope;
+use peer_replication::stream::binlog_position::BinlogPosition;
+use peer_replication::stream::catalog::Catalog;
+use peer_replication::stream::fingerprint::Fingerprint;
+use peer_replication::stream::position::Position;
+use peer_replication::stream::progress::{CopyRow, Progress};
+use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_schema::sql::name::{TableName, quoted};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::state::fence::FenceRecord;
+
+/// The key of the marker record that a new owner writes in order to find the end of the topic. The record's value is the
+/// transactional id and a random number.
+pub const TAKEOVER: &str = "takeover";
+const FENCE: &str = "fence";
+const PROGRESS: &str = "progress";
+const TABLES: &str = "tables";
+const PARTITIONS: &str = "partitions";
+
+/// A record to write: its key, and its value or `None` for a tombstone.
+pub type MetaRecord = (String, Option<Bytes>);
+
+/// Partially committed source transactions, keyed by GTID, with the number of committed changes per table.
+pub type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
+
+/// A required record is missing or cannot be parsed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its record `{0}` is missing or cannot be read")]
+pub struct CorruptMeta(String);
+
+/// The last value of each key of a meta topic.
+#[derive(Clone, Debug, Default)]
+pub struct MetaContent(BTreeMap<String, Bytes>);
+
+#[derive(Serialize, Deserialize)]
+struct ProgressValue {
+    commit_seq: Seq,
+    epoch: Epoch,
+    updated_at_ms: u64,
+    gtid_set: Position,
+    #[serde(default)]
+    fingerprint: Fingerprint,
+    source_uuid: String,
+    position: BinlogPosition,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    split: SplitTransactions,
+}
+
+/// The value of the record that lists, in order, which tables have a definition record and which have a copy record. It also
+/// holds the job's scope and catalog.
+#[derive(Serialize, Deserialize)]
+struct TablesValue {
+    tables: Vec<TableName>,
+    copied: Vec<TableName>,
+    scope: Option<Box<JobScope>>,
+    #[serde(default)]
+    catalog: Catalog,
+}
+
+impl From<BTreeMap<String, Bytes>> for MetaContent {
+    fn from(mut values: BTreeMap<String, Bytes>) -> Self {
+        values.remove(TAKEOVER);
+        Self(values)
+    }
+}
+
+impl MetaContent {
+    /// Returns the fence; `None` if the topic is empty.
+    ///
+    /// # Errors
+    /// The topic has records but no fence, so it may not belong to peer.
+    pub fn fence(&self) -> Result<Option<FenceRecord>, CorruptMeta> {
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        let mut fence: FenceRecord = self.value(FENCE)?;
+        if let Ok(progress) = self.value::<ProgressValue>(PROGRESS) {
+            fence.record_commit(progress.epoch, progress.updated_at_ms);
+        }
+        Ok(Some(fence))
+    }
+
+    /// Returns the job's progress, which is empty if the topic has only a fence.
+    ///
+    /// # Errors
+    /// A record is missing or cannot be read.
+    pub fn progress(&self) -> Result<(Progress, SplitTransactions), CorruptMeta> {
+        if self.0.keys().all(|key| key == FENCE) {
+            return Ok(Default::default());
+        }
+        let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
+        let progress = Progress {
+            seq: stored.commit_seq,
+            executed: stored.gtid_set,
+            fingerprint: stored.fingerprint,
+            source_uuid: stored.source_uuid,
+            position: stored.position,
+            tables: names
+                .tables
+                .iter()
+                .map(|name| self.value(&key_of("table", name)))
+                .collect::<Result<_, _>>()?,
+            copy: names
+                .copied
+                .iter()
+                .map(|name| self.value(&key_of("copy", name)))
+                .collect::<Result<_, _>>()?,
+            scope: names.scope,
+            catalog: names.catalog,
+            unfinished: gtids_of(&stored.split),
+            ..Progress::default()
+        };
+        Ok((progress, stored.split))
+    }
+
+    /// Returns how many partitions each topic had when the job first wrote to it.
+    pub fn partitions(&self) -> BTreeMap<String, u32> {
+        self.value(PARTITIONS).unwrap_or_default()
+    }
+
+    /// Returns tombstones for every key except the fence.
+    pub fn tombstones(&self) -> Vec<MetaRecord> {
+        self.0
+            .keys()
+            .filter(|key| *key != FENCE)
+            .map(|key| (key.clone(), None))
+            .collect()
+    }
+
+    /// Returns the records that bring the topic's table definitions and copy state in line with `progress`. They also store the
+    /// partition count of each topic in `partitions`, but a count that is already stored is kept.
+    pub fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
+        let names = TablesValue {
+            tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
+            copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
+            scope: progress.scope.clone(),
+            catalog: progress.catalog.clone(),
+        };
+        for (topic, first) in self.partitions() {
+            partitions.entry(topic).and_modify(|count| *count = first);
+        }
+        let mut records: BTreeMap<_, _> = self.tombstones().into_iter().collect();
+        records.remove(PROGRESS);
+        records.extend([record(TABLES, &names), record(PARTITIONS, &partitions)]);
+        records.extend(
+            progress
+                .tables
+                .iter()
+                .map(|table| record(&key_of("table", &table.name), table)),
+        );
+        records.extend(progress.copy.iter().map(copy_record));
+        records
+            .into_iter()
+            .filter(|(key, value)| self.0.get(key) != value.as_ref())
+            .collect()
+    }
+
+    /// Updates the content with records that have been committed.
+    pub fn apply(&mut self, records: Vec<MetaRecord>) {
+        for (key, value) in records {
+            match value {
+                Some(value) => self.0.insert(key, value),
+                None => self.0.remove(&key),
+            };
+        }
+    }
+
+    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<T, CorruptMeta> {
+        let value = self.0.get(key).and_then(|value| serde_json::from_slice(value).ok());
+        value.ok_or_else(|| CorruptMeta(key.to_owned()))
+    }
+}
+
+/// Returns the GTIDs of the partially committed transactions.
+pub fn gtids_of(split: &SplitTransactions) -> TransactionSet {
+    split.keys().filter_map(|text| TransactionId::parse(text).ok()).collect()
+}
+
+pub fn fence_record(fence: &FenceRecord) -> MetaRecord {
+    record(FENCE, fence)
+}
+
+pub fn copy_record(row: &CopyRow) -> MetaRecord {
+    record(&key_of("copy", &row.table), row)
+}
+
+/// Returns the record that stores the stream's progress, written by the owner of `epoch` at `at_ms`.
+pub fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
+    let value = ProgressValue {
+        commit_seq: progress.seq,
+        epoch,
+        updated_at_ms: at_ms,
+        gtid_set: progress.executed.clone(),
+        fingerprint: progress.fingerprint.clone(),
+        source_uuid: progress.source_uuid.clone(),
+        position: progress.position.clone(),
+        split: split.clone(),
+    };
+    record(PROGRESS, &value)
+}
+
+fn record(key: &str, value: &impl Serialize) -> MetaRecord {
+    (
+        key.to_owned(),
+        Some(
+            serde_json::to_vec(value)
+                .expect("these values have only text and number keys")
+                .into(),
+        ),
+    )
+}
+
+/// Returns the record key for a table. The names are quoted, because either of them may contain a dot.
+fn key_of(kind: &str, name: &TableName) -> String {
+    format!("{kind}/{}.{}", quoted(&name.schema), quoted(&name.table))
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::table::schema::TableSchema;
+
+    use super::*;
+    use crate::state::fence::tests::first;
+
+    fn written() -> (MetaContent, Progress) {
+        let names = [TableName::new("a.b", "c"), TableName::new("a", "b.c")];
+        let progress = Progress {
+            seq: Seq(7),
+            copy: vec![CopyRow::started(names[1].clone(), Some(3))],
+            tables: names.map(|name| TableSchema::new(name, Vec::new(), 0)).to_vec(),
+            ..Progress::default()
+        };
+        let mut content = MetaContent::default();
+        content.apply(vec![
+            fence_record(&first()),
+            progress_record(&progress, &BTreeMap::new(), Epoch(1), 0),
+        ]);
+        content.apply(content.table_records(&progress, BTreeMap::new()));
+        (content, progress)
+    }
+
+    #[test]
+    fn progress_round_trips_with_incremental_writes() {
+        let (content, mut progress) = written();
+        assert_eq!(content.progress().unwrap().0, progress);
+        progress.tables.remove(0);
+        let records = content.table_records(&progress, BTreeMap::new());
+        let keys: Vec<_> = records.iter().map(|(key, value)| (key.as_str(), value.is_some())).collect();
+        assert_eq!(keys, [("table/`a.b`.`c`", false), ("tables", true)]);
+    }
+
+    #[test]
+    fn missing_record_is_not_treated_as_new_job() {
+        for key in written().0.0.into_keys().filter(|key| key != PARTITIONS) {
+            let mut content = written().0;
+            content.0.remove(&key);
+            assert_eq!(content.fence().and(content.progress()).err(), Some(CorruptMeta(key)));
+        }
+    }
+}

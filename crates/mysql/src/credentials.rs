@@ -1,0 +1,130 @@
+//! Checks that this machine's secrets permit what a job or a request wants to do with them.
+
+use itertools::Itertools;
+use peer_flow::login::credentials::{UnusableSecret, credentials_of, find_secret};
+use peer_flow::login::secrets::{self, KnownPassword, SecretError, shell_word};
+use peer_replication::job::database::{DatabaseSpec, Secret};
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::scope::masking::MaskKeys;
+use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_schema::table::schema::TableSchema;
+
+use crate::error::Error;
+use crate::group_primaries;
+
+/// A shorter key could be guessed from a value and its hash.
+const MASK_KEY_BYTES_MIN: usize = 16;
+
+/// Fails unless this machine's secret may be used for the given side of the job. Call it before acting on a job's definition.
+pub fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
+    let database = spec.database(task);
+    let forbidden = permit_use(database, SecretUse::of(task))?.and_then(|policy| policy.forbidden_schema(spec, task));
+    forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, &schema)))?;
+    if task == Task::Source {
+        for name in spec.selection.mask_secrets() {
+            mask_key(database, name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.
+pub fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
+    let uses = (tables.into_iter()).flat_map(|table| table.transforms().secrets().map(|name| (name, table.name.schema.as_str())));
+    let mut keys = MaskKeys::default();
+    for (name, schemas) in uses.into_group_map() {
+        let known = mask_key(source, name)?;
+        if let Some(schema) = schemas.into_iter().find(|schema| !known.policy.schemas().allows(schema)) {
+            let error = SecretError::Forbidden {
+                name: name.to_owned(),
+                allowed: known.policy.to_string(),
+                wanted: format!("the schema `{schema}`"),
+                option: format!("--schema {}", shell_word(schema)),
+            };
+            return Err(UnusableSecret::new(source, error).into());
+        }
+        keys.insert(name, &known.text);
+    }
+    Ok(keys)
+}
+
+/// Returns a secret that is bound to `source` and may be used as the key of a mask.
+fn mask_key(source: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
+    let source = group_primaries::resolve(source)?;
+    let (reason, is_defined) = match find_secret(&source, name) {
+        Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => (format!("it allows only {}", known.policy), true),
+        Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => {
+            (format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"), true)
+        }
+        Err(UnusableSecret { reason, .. }) if matches!(*reason, SecretError::NotFor { .. }) => {
+            ("it is bound to another server".to_owned(), true)
+        }
+        Err(UnusableSecret { reason, .. }) if matches!(*reason, SecretError::Missing { .. }) => {
+            ("this peer has no such secret".to_owned(), false)
+        }
+        found => return Ok(found?),
+    };
+    let error = SecretError::NoMaskKey {
+        name: name.to_owned(),
+        endpoint: secrets::endpoint(&source.host, source.port),
+        reason,
+        is_defined,
+    };
+    Err(UnusableSecret::new(&source, error).into())
+}
+
+/// Records in each table the keys with which this peer would hash its values.
+pub fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+    let keys = mask_keys(source, &*tables)?;
+    for table in tables {
+        table.mask_fingerprint = keys.fingerprint(table);
+    }
+    Ok(())
+}
+
+/// Fails unless the secret allows access to these schemas. Use it for schema names that arrive in a request from another peer.
+pub fn permit_schemas<'a>(database: &DatabaseSpec, schemas: impl IntoIterator<Item = &'a str>) -> Result<(), Error> {
+    let allowed = credentials_of(&group_primaries::resolve(database)?)?.schemas;
+    let forbidden = schemas.into_iter().find(|schema| !allowed.allows(schema));
+    forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, schema)))
+}
+
+/// Returns the secret's policy, or `None` if the password is in the job definition. Fails if the secret does not allow this use.
+pub fn permit_use(database: &DatabaseSpec, wanted: SecretUse) -> Result<Option<SecretPolicy>, Error> {
+    let Secret::Named(name) = &database.password else {
+        return Ok(None);
+    };
+    let policy = find_secret(&group_primaries::resolve(database)?, name)?.policy;
+    if policy.uses().contains(&wanted) {
+        Ok(Some(policy))
+    } else {
+        Err(forbidden(database, wanted.to_string(), format!("--use {wanted}")))
+    }
+}
+
+pub fn forbidden_schema(database: &DatabaseSpec, schema: &str) -> Error {
+    forbidden(
+        database,
+        format!("the schema `{schema}`"),
+        format!("--schema {}", shell_word(schema)),
+    )
+}
+
+fn forbidden(database: &DatabaseSpec, wanted: String, option: String) -> Error {
+    let name = match &database.password {
+        Secret::Named(name) => name.clone(),
+        Secret::Text(_) | Secret::CommandLine(_) => String::new(),
+    };
+    let known = group_primaries::resolve(database).and_then(|database| Ok(find_secret(&database, &name)?));
+    let allowed = known.map(|known| known.policy.to_string()).unwrap_or_default();
+    UnusableSecret::new(
+        database,
+        SecretError::Forbidden {
+            name,
+            allowed,
+            wanted,
+            option,
+        },
+    )
+    .into()
+}

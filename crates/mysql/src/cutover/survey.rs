@@ -1,0 +1,164 @@
+//! Collects the information that a switch needs about a server: its schema objects, and everything that can write to the server
+//! despite `read_only`.
+
+use peer_replication::cutover::definers::{StoredProgram, unfenced};
+use peer_replication::cutover::server_command::{ObjectKind, ServerObject, ServerSurvey};
+use peer_schema::quote::{self, text_list};
+
+use crate::activity::{self, Process};
+use crate::error::Error;
+use crate::grants::Grants;
+use crate::objects::programs::{self, ListedProgram};
+use crate::objects::{accounts, listing};
+use crate::session::Session;
+
+const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
+
+/// Surveys a server for the given schemas. Triggers are listed in firing order.
+pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<ServerSurvey, Error> {
+    let grants = Grants::read(session).await?;
+    let is_listed = |schema: &String| listing::unlisted(&grants, schema).is_empty();
+    let sees_programs = schemas.iter().all(is_listed) && listing::reads_routines(&grants);
+    let sees_server = ["mysql", "performance_schema"]
+        .iter()
+        .all(|schema| grants.has("SELECT", schema))
+        && ["EVENT", "PROCESS"].iter().all(|privilege| grants.has_global(privilege));
+    let flavor = session.flavor();
+    let mut survey = ServerSurvey {
+        forgets_settings: !flavor.can_persist(),
+        limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
+        sees_all: sees_programs && sees_server,
+        may_hold: (grants.has_or_super("SYSTEM_VARIABLES_ADMIN") || !flavor.has_variable("super_read_only"))
+            && grants.has_or_super("CONNECTION_ADMIN"),
+        may_define: grants.has_or_super("SET_USER_ID") || grants.has_global("SET_ANY_DEFINER"),
+        may_create_accounts: grants.has_global("CREATE USER"),
+        ..ServerSurvey::default()
+    };
+    let tables = listing::tables(session, schemas).await?;
+    survey.tables = tables.into_iter().map(|table| table.name).collect();
+    survey.schemas = listing::user_schemas(session).await?;
+    survey.schemas.retain(|schema| session.allowed_schemas().allows(schema));
+    let programs = programs::list(session, "NOT IN ('mysql', 'sys')").await?;
+    for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
+        survey.objects.push(program.object.clone());
+        let defined = survey.definers.entry(program.definer.clone()).or_default();
+        defined.push(program.object.clone());
+        survey
+            .active
+            .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
+    }
+    if survey.sees_all {
+        survey_accounts(session, schemas, &programs, &grants, &mut survey).await?;
+        survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
+    }
+    if survey.sees_all && survey.limited_flavor.is_none() {
+        let sql = format!(
+            "SELECT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE MEMBER_STATE <> 'OFFLINE'), {}",
+            if flavor.can_persist() {
+                "NOT @@GLOBAL.persisted_globals_load"
+            } else {
+                "FALSE"
+            }
+        );
+        (survey.is_group_member, survey.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
+    }
+    Ok(survey)
+}
+
+async fn survey_accounts(
+    session: &mut Session,
+    schemas: &[String],
+    programs: &[ListedProgram],
+    grants: &Grants,
+    survey: &mut ServerSurvey,
+) -> Result<(), Error> {
+    let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
+    let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
+    let is_other = |account: &&ServerObject| name(account) != own && !account.name.starts_with("mysql.");
+    let is_among = |accounts: &[ServerObject], definer: &str| accounts.iter().any(|account| name(account) == definer);
+    let privileged = accounts::privileged(session).await?;
+    let system_users = accounts::system_users(session).await?;
+    let stored = programs
+        .iter()
+        .filter(|program| program.object.kind != ObjectKind::Trigger)
+        .map(|program| StoredProgram {
+            object: program.object.clone(),
+            is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
+            body: program.body.clone(),
+        });
+    survey.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
+    let own_programs: Vec<_> = programs
+        .iter()
+        .filter(|program| schemas.contains(&program.object.scope))
+        .collect();
+    if !grants.has_global("SYSTEM_USER") {
+        let protected = own_programs
+            .iter()
+            .filter(|program| is_among(&system_users, &program.definer));
+        survey.protected = protected.map(|program| program.object.clone()).collect();
+    }
+    let writers = accounts::with_privileges(session, schemas, WRITES).await?;
+    let writers: Vec<_> = writers
+        .iter()
+        .filter(is_other)
+        .filter(|account| privileged.contains(account))
+        .collect();
+    let mut clients = activity::all_processes(session).await?;
+    // The user name and the client's host determine the account, so sessions that share both with this one are the job's.
+    let own_id = u64::from(session.connection_id());
+    let login = |process: &Process| (process.user.clone(), client_host(process).to_owned());
+    let own_login = clients.iter().find(|process| process.id == own_id).map(login);
+    clients.retain(|process| !process.command.starts_with("Binlog Dump") && Some(login(process)) != own_login);
+    survey.privileged = writers.iter().map(|account| name(account)).collect();
+    survey.connected = writers
+        .iter()
+        .filter(|account| clients.iter().any(|client| may_use(client, account)))
+        .map(|account| name(account))
+        .collect();
+    // An administrator account is copied only if it is the definer of an object. Roles are not copied; instead, each account is
+    // granted the privileges of its roles directly.
+    let all = accounts::list(session, "SELECT user, host FROM mysql.user").await?;
+    let users = accounts::with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?;
+    let roles = accounts::roles(session).await?;
+    let is_user = |account: &ServerObject| {
+        users.contains(account) && ![&privileged, &system_users, &roles].iter().any(|list| list.contains(account))
+    };
+    let is_used =
+        |account: &&ServerObject| is_user(account) || own_programs.iter().any(|program| program.definer == name(account));
+    survey.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
+    survey.objects.extend(all);
+    let sql =
+        "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'AUTHENTICATION' AND PLUGIN_STATUS = 'ACTIVE'";
+    for plugin in session.rows::<String>(sql).await? {
+        let sql = format!("SELECT user, host FROM mysql.user WHERE plugin = {}", quote::text(&plugin));
+        survey.plugins.insert(plugin, accounts::list(session, &sql).await?);
+    }
+    Ok(())
+}
+
+fn client_host(process: &Process) -> &str {
+    process.host.rsplit_once(':').map_or(&process.host, |(host, _)| host)
+}
+
+/// Whether a session may be logged in as this account. Only a local client can use an account for the local host.
+fn may_use(client: &Process, account: &ServerObject) -> bool {
+    let is_local = |host: &str| ["localhost", "127.0.0.1", "::1"].contains(&host);
+    client.user == account.name && (!is_local(&account.scope) || is_local(client_host(client)))
+}
+
+/// Returns whether a transaction is writing to these schemas. If metadata lock instrumentation is unavailable, any
+/// transaction that has written to any schema counts, and so does a list of transactions that cannot be read.
+pub(super) async fn has_writers(session: &mut Session, schemas: &[String]) -> Result<bool, Error> {
+    let sql = "SELECT ENABLED = 'YES' FROM performance_schema.setup_instruments WHERE NAME = 'wait/lock/metadata/sql/mdl'";
+    let is_instrumented = session.flavor().has_lock_tables() && session.first(sql).await? == Some(true);
+    if !is_instrumented {
+        let transactions = activity::transactions(session).await?;
+        return Ok(transactions.is_none_or(|open| open.iter().any(|transaction| transaction.has_written)));
+    }
+    let sql = format!(
+        "SELECT EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE' AND OBJECT_SCHEMA IN ({}) \
+         AND LOCK_TYPE NOT IN ('SHARED', 'SHARED_HIGH_PRIO', 'SHARED_READ', 'SHARED_READ_ONLY'))",
+        text_list(schemas)
+    );
+    Ok(session.first(sql).await? != Some(false))
+}

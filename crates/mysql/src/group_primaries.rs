@@ -1,0 +1,52 @@
+//! Resolves `group:NAME` to the server that a login connects to.
+//!
+//! The job table publishes the groups here, and every login resolves them like a host name. So a job's text does not change when
+//! a group switches.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::spec::JobSpec;
+use tokio::sync::watch;
+
+use crate::error::Error;
+
+/// Host and port of each group's primary, by group name.
+type Primaries = BTreeMap<String, (String, u16)>;
+
+static PRIMARIES: LazyLock<watch::Sender<Primaries>> = LazyLock::new(watch::Sender::default);
+
+/// Replaces all groups of this process.
+pub fn publish(new: Primaries) {
+    PRIMARIES.send_if_modified(|known| std::mem::replace(known, new) != *known);
+}
+
+/// Returns `spec` with its database group, if it names one, replaced by that group's primary.
+///
+/// # Errors
+/// [`Error::Unreachable`] if this peer does not know the group.
+pub fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
+    let Some(group) = spec.group() else { return Ok(spec.clone()) };
+    let primary = PRIMARIES.borrow().get(group).map(|primary| spec.at(primary));
+    primary.ok_or_else(|| Error::unreachable(spec.host.clone(), "this peer does not know a database group of that name"))
+}
+
+/// Returns the job with each database group replaced by that group's current primary. The result can be compared with jobs that
+/// name the same servers by address.
+pub fn with_primaries(mut job: JobSpec) -> JobSpec {
+    for database in [&mut job.source.endpoint, job.sink.endpoint_mut()] {
+        if let Ok(primary) = resolve(database) {
+            *database = primary;
+        }
+    }
+    job
+}
+
+/// Waits until `spec` no longer resolves to `current`. Never returns if `spec` does not name a group.
+pub async fn primary_changed(spec: &DatabaseSpec, current: &DatabaseSpec) {
+    let mut primaries = PRIMARIES.subscribe();
+    while resolve(spec).is_ok_and(|now| now == *current) {
+        primaries.changed().await.expect("the sender is never dropped");
+    }
+}

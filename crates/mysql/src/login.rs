@@ -1,0 +1,278 @@
+//! The only implementation of logging in to a MySQL server: TCP or a Unix socket, TLS, and authentication.
+//!
+//! The binlog dump uses the connection directly; `driver_proxy` hands it to the driver.
+
+use std::path::Path;
+use std::time::Duration;
+
+use mysql_common::constants::CapabilityFlags;
+use mysql_common::io::ParseBuf;
+use mysql_common::packets::{AuthPlugin, HandshakePacket, HandshakeResponse, SslRequest};
+use mysql_common::proto::MySerialize;
+use peer_flow::login::credentials::{Credentials, UnusableSecret};
+use peer_flow::login::secrets::read_ca;
+use peer_flow::login::server_trust::TrustedCa;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer_schema::stable_hash::hex256;
+use rustls_pki_types::CertificateDer;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::authentication::{Authentication, Identity};
+use crate::error::Error;
+use crate::packet_socket::PacketSocket;
+use crate::{tls, unix_socket};
+
+/// Collation ID of `utf8mb4_general_ci`, which every server supports.
+const COLLATION: u8 = 45;
+/// Idle time after which TCP keepalive probes start.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct ClientOptions {
+    pub capabilities: CapabilityFlags,
+    pub packet_bytes_max: u32,
+}
+
+pub struct PendingLogin<'a> {
+    spec: &'a DatabaseSpec,
+    packets: PacketSocket,
+    greeting: Vec<u8>,
+}
+
+/// An authenticated connection, ready for commands.
+pub struct LoggedIn {
+    pub packets: PacketSocket,
+    /// The OK packet with which the server accepted the login.
+    pub ok: Vec<u8>,
+    pub identity: Identity,
+}
+
+impl<'a> PendingLogin<'a> {
+    /// Connects to `socket`, or else to the host and port of `spec`, and reads the greeting.
+    pub async fn connect(spec: &'a DatabaseSpec, socket: Option<&Path>) -> Result<Self, Error> {
+        let mut packets = match socket {
+            Some(path) => {
+                let address = path.display().to_string();
+                let stream = unix_socket::connect(path).await;
+                PacketSocket::new(stream.map_err(|error| Error::unreachable(address.clone(), error))?, address)
+            }
+            None => connect_tcp(spec).await?,
+        };
+        let greeting = packets.read_response("connect").await?;
+        Ok(Self { spec, packets, greeting })
+    }
+
+    pub fn greeting(&self) -> &[u8] {
+        &self.greeting
+    }
+
+    /// Switches to TLS, authenticates, and waits until the login is accepted.
+    pub async fn log_in(self, credentials: &Credentials, terms: ClientOptions) -> Result<LoggedIn, Error> {
+        let Self {
+            spec,
+            mut packets,
+            greeting,
+        } = self;
+        let address = packets.address().to_owned();
+        let greeting = parse_greeting(&greeting, &packets)?;
+        let offered = greeting.capabilities();
+        let mut capabilities = terms.capabilities & offered;
+        capabilities.remove(CapabilityFlags::CLIENT_SSL);
+        let mut chain = Vec::new();
+        let is_offered = offered.contains(CapabilityFlags::CLIENT_SSL);
+        if credentials.trust.checks_certificate() && is_offered || tls::is_used(spec, &address, is_offered)? {
+            capabilities.insert(CapabilityFlags::CLIENT_SSL);
+            let client = tls::client(spec, credentials.client_identity.as_deref())?;
+            let request = SslRequest::new(capabilities, terms.packet_bytes_max, COLLATION);
+            packets.write(&serialized(&request)).await?;
+            chain = packets.secure(client, &spec.host).await?;
+        }
+        let identity = match identify(spec, credentials, &address, &chain) {
+            Ok(identity) => identity,
+            Err(error) => {
+                let terms = ClientOptions { capabilities, ..terms };
+                drop(timeout(Duration::from_secs(1), abandon(packets, terms)).await);
+                return Err(error);
+            }
+        };
+        let plugin = match greeting.auth_plugin() {
+            Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
+            _ => AuthPlugin::MysqlNativePassword,
+        };
+        let mut nonce = greeting.scramble_1_ref().to_vec();
+        nonce.extend_from_slice(greeting.scramble_2_ref().unwrap_or_default());
+        nonce.resize(20, 0);
+        let proof = plugin.gen_data(Some(&credentials.password), &nonce);
+        let response = HandshakeResponse::new(
+            proof.as_deref(),
+            greeting.server_version_parsed().unwrap_or_default(),
+            Some(spec.user.as_bytes()),
+            None::<Vec<u8>>,
+            Some(plugin.clone()),
+            capabilities,
+            None,
+            terms.packet_bytes_max,
+        );
+        packets.write(&serialized(&response)).await?;
+        let authentication = Authentication {
+            address: &address,
+            user: &spec.user,
+            password: &credentials.password,
+            identity: &identity,
+            allows_cleartext: credentials.trust.cleartext,
+        };
+        let ok = authentication.run(&mut packets).await?;
+        Ok(LoggedIn { packets, ok, identity })
+    }
+}
+
+async fn connect_tcp(spec: &DatabaseSpec) -> Result<PacketSocket, Error> {
+    let address = format!("{}:{}", spec.host, spec.port);
+    let unreachable = |error: std::io::Error| Error::unreachable(address.clone(), error);
+    let tcp = TcpStream::connect((spec.host.as_str(), spec.port))
+        .await
+        .map_err(unreachable)?;
+    tcp.set_nodelay(true).map_err(unreachable)?;
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
+    SockRef::from(&tcp).set_tcp_keepalive(&keepalive).map_err(unreachable)?;
+    Ok(PacketSocket::new(tcp, address))
+}
+
+fn parse_greeting<'a>(greeting: &'a [u8], packets: &PacketSocket) -> Result<HandshakePacket<'a>, Error> {
+    ParseBuf(greeting)
+        .parse(())
+        .map_err(|_| packets.lost("the server did not send a valid MySQL handshake"))
+}
+
+/// Decides whether the server is verified. `chain` is empty without TLS. Fails if the secret is meant for a different server.
+fn identify(
+    spec: &DatabaseSpec,
+    credentials: &Credentials,
+    address: &str,
+    chain: &[CertificateDer<'_>],
+) -> Result<Identity, Error> {
+    let trust = &credentials.trust;
+    let certificate = chain.first().map(|certificate| hex256(certificate));
+    let secret = match &spec.password {
+        Secret::Named(name) => Some(name.clone()),
+        Secret::Text(_) | Secret::CommandLine(_) => None,
+    };
+    let is_trusted = certificate.is_some() && credentials.trusts(spec, certificate.as_deref());
+    if !trust.certificates.is_empty() && !is_trusted {
+        return Err(Error::PinMismatch {
+            address: address.to_owned(),
+            certificate,
+            secret: secret.unwrap_or_default(),
+        });
+    }
+    if let Some(ca) = &trust.ca {
+        require_issuer(spec, ca, chain)?;
+    }
+    Ok(if is_trusted || trust.ca.is_some() {
+        Identity::Proven
+    } else if trust.socket.is_some() {
+        Identity::Socket { certificate }
+    } else {
+        Identity::Unproven { certificate, secret }
+    })
+}
+
+fn require_issuer(spec: &DatabaseSpec, ca: &TrustedCa, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
+    let roots = read_ca(&ca.file).map_err(|error| UnusableSecret::new(spec, error))?;
+    let name = ca.server_name.as_ref().unwrap_or(&spec.host);
+    tls::verify_issuer(chain, roots, name).map_err(|reason| {
+        Error::refused(Fault::new(
+            ErrorCode::UnprovenServer,
+            format!("database {}:{}", spec.host, spec.port),
+            format!("the server has no valid certificate for `{name}` from the secret's CA: {reason}"),
+            "",
+            "renew the server's certificate; if its CA or its name has changed, run `peer secret trust NAME --server-ca FILE \
+             --server-name HOST`",
+        ))
+    })
+}
+
+/// Logs in with a dummy user name and no password, which the server refuses cleanly. Aborting the handshake instead would count
+/// towards `max_connect_errors`.
+async fn abandon(mut packets: PacketSocket, terms: ClientOptions) -> Result<(), Error> {
+    let anonymous = Authentication {
+        address: "",
+        user: "peer-refuses-certificate",
+        password: "",
+        identity: &Identity::Unproven {
+            certificate: None,
+            secret: None,
+        },
+        allows_cleartext: false,
+    };
+    let response = HandshakeResponse::new(
+        None::<&[u8]>,
+        (8, 0, 0),
+        Some(anonymous.user.as_bytes()),
+        None::<Vec<u8>>,
+        Some(AuthPlugin::CachingSha2Password),
+        terms.capabilities,
+        None,
+        terms.packet_bytes_max,
+    );
+    packets.write(&serialized(&response)).await?;
+    anonymous.run(&mut packets).await.map(drop)
+}
+
+/// Returns the SHA-256 of a server's certificate in hex; `None` if the server offers no TLS. Does not log in.
+///
+/// # Errors
+/// The server cannot be reached, or is not a MySQL server.
+pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>, Error> {
+    issued_certificate(host, port, None).await
+}
+
+/// Like `server_certificate`, but also fails if `ca` is given and has not issued the certificate for this server.
+pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -> Result<Option<String>, Error> {
+    let spec = DatabaseSpec {
+        host: host.to_owned(),
+        port,
+        user: String::new(),
+        password: Secret::Text(String::new()),
+        tls: TlsMode::Preferred,
+        tls_ca: None,
+        tls_certificate: None,
+        ignores_binlog: false,
+    };
+    let inspection = async {
+        let server = PendingLogin::connect(&spec, None).await?;
+        let mut packets = server.packets;
+        let greeting = parse_greeting(&server.greeting, &packets)?;
+        if !greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL) {
+            return Ok(Vec::new());
+        }
+        let capabilities =
+            CapabilityFlags::CLIENT_PROTOCOL_41 | CapabilityFlags::CLIENT_SECURE_CONNECTION | CapabilityFlags::CLIENT_SSL;
+        packets
+            .write(&serialized(&SslRequest::new(capabilities, 1 << 24, COLLATION)))
+            .await?;
+        let shown = packets.secure(tls::client(&spec, None)?, host).await?;
+        packets.close().await;
+        Ok(shown)
+    };
+    let late = Error::unreachable(
+        format!("{host}:{port}"),
+        format!("no answer within {} s", INSPECTION_TIMEOUT.as_secs()),
+    );
+    let chain = timeout(INSPECTION_TIMEOUT, inspection).await.unwrap_or(Err(late))?;
+    if let Some(ca) = ca {
+        require_issuer(&spec, ca, &chain)?;
+    }
+    Ok(chain.first().map(|certificate| hex256(certificate)))
+}
+
+/// Serializes a value as a packet body.
+pub fn serialized(value: &impl MySerialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.serialize(&mut bytes);
+    bytes
+}

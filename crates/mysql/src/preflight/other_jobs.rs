@@ -1,0 +1,152 @@
+//! Reads a server's meta schemas to find the jobs that write to its tables, including jobs of other clusters.
+//!
+//! On the target, `peer_replication::check::overlap` uses the result to detect two jobs that write to one table. On the source,
+//! `peer_replication::check::circular` uses it to detect replication loops. `peer plan` also calls this module directly.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use peer_replication::check::circular::Upstream;
+use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::scope::fan_in::RowSubset;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+
+use crate::error::Error;
+use crate::meta_schema::TARGET_NAME;
+use crate::session::Session;
+
+/// An owner that has no session and has been silent for this long is not running.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Like `on_target`, but opens and closes its own connection.
+///
+/// # Errors
+/// The target is unreachable, or a query failed.
+pub async fn writers(spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, Error> {
+    let mut session = Session::connect(spec.sink.endpoint()).await?;
+    let found = on_target(&mut session, spec, own).await;
+    session.close().await;
+    found
+}
+
+/// Returns the other jobs that write to these target tables.
+pub async fn on_target(session: &mut Session, spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, Error> {
+    let tables: Vec<&TableName> = own.iter().map(|own| &own.target).collect();
+    let mut found = Vec::new();
+    for schema in &meta_schemas(session).await? {
+        let is_ours = *schema == spec.sink.meta_schema();
+        let others = if is_ours {
+            format!("CAST(job AS BINARY) <> {}", quote::text(&spec.name.0))
+        } else {
+            "TRUE".to_owned()
+        };
+        found.extend(
+            writers_in_schema(session, &tables, schema, is_ours, &others)
+                .await
+                .unwrap_or_default(),
+        );
+    }
+    Ok(found)
+}
+
+/// Returns the jobs that write to these source tables. If `of_source` is set, returns only jobs that read the server with
+/// that UUID.
+///
+/// # Errors
+/// A query failed for a reason other than a missing privilege.
+pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Option<&str>) -> Result<Vec<Upstream>, Error> {
+    let tables: Vec<&TableName> = tables.iter().collect();
+    let mut found = Vec::new();
+    for schema in &meta_schemas(session).await? {
+        let jobs = of_source.map_or_else(
+            || "TRUE".to_owned(),
+            |uuid| {
+                let progress = quote::qualified(schema, "progress");
+                format!(
+                    "job IN (SELECT job FROM {progress} WHERE source_uuid = {})",
+                    quote::text(uuid)
+                )
+            },
+        );
+        for writer in writers_in_schema(session, &tables, schema, true, &jobs)
+            .await
+            .unwrap_or_default()
+        {
+            let job = quote::text(&writer.job);
+            let [sessions, progress, fence, heartbeat] =
+                ["session", "progress", "fence", "heartbeat"].map(|table| quote::qualified(schema, table));
+            // A busy owner has a session, and an idle one sends heartbeats.
+            let sql = format!(
+                "SELECT p.source_uuid, \
+                 EXISTS (SELECT 1 FROM {sessions} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.connection_id) \
+                 OR EXISTS (SELECT 1 FROM {fence} f LEFT JOIN {heartbeat} b USING (job, incarnation) \
+                 WHERE f.job = p.job AND f.incarnation = p.incarnation AND f.owner_id <> '' \
+                 AND GREATEST(f.acquired_at, p.updated_at, COALESCE(b.sent_at, p.updated_at)) > NOW(6) - INTERVAL {} SECOND) \
+                 FROM {progress} p WHERE p.job = {job} ORDER BY p.incarnation DESC LIMIT 1",
+                SILENCE_MAX.as_secs()
+            );
+            let (source_uuid, is_running) = session.first::<(String, bool)>(sql).await?.unwrap_or_default();
+            found.push(Upstream {
+                writer,
+                source_uuid,
+                is_running,
+            });
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the meta schemas that this account can see.
+pub(super) async fn meta_schemas(session: &mut Session) -> Result<Vec<String>, Error> {
+    session
+        .rows::<String>(
+            "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = 'fence' AND TABLE_COMMENT LIKE 'peer-meta v%'",
+        )
+        .await
+}
+
+/// Returns the jobs that one meta schema records as writers of these tables; `None` if this account may not read the schema.
+/// `jobs` is an SQL condition on the column `job`.
+async fn writers_in_schema(
+    session: &mut Session,
+    tables: &[&TableName],
+    schema: &str,
+    is_ours: bool,
+    jobs: &str,
+) -> Option<Vec<OverlappingTable>> {
+    let quoted = quote::qualified(schema, "table_definition");
+    let sql = format!("SELECT job, schema_name, table_name, {TARGET_NAME} FROM {quoted} WHERE {jobs}");
+    let rows = session.rows::<(String, String, String, String)>(sql).await.ok()?;
+    let wanted: HashSet<String> = tables.iter().map(|table| table.to_string().to_lowercase()).collect();
+    let mut writers = Vec::new();
+    for (job, source_schema, source_table, target) in rows {
+        if !wanted.contains(&target.to_lowercase()) {
+            continue;
+        }
+        let sql = format!(
+            "SELECT definition FROM {quoted} WHERE job = {} AND schema_name = {} AND table_name = {} LIMIT 1",
+            quote::text(&job),
+            quote::text(&source_schema),
+            quote::text(&source_table)
+        );
+        let text = session.first::<String>(sql).await.ok().flatten().unwrap_or_default();
+        // If the definition cannot be parsed, for example because another version of `peer` wrote it, assume that the job writes
+        // all rows.
+        let definition = serde_json::from_str::<TableSchema>(&text);
+        writers.push(OverlappingTable {
+            job,
+            source: format!("{source_schema}.{source_table}"),
+            target,
+            is_merged: definition
+                .as_ref()
+                .is_ok_and(|table| JobTableInfo::from_table(table).is_merged),
+            rows: definition.map_or_else(|_| RowSubset::default(), |table| RowSubset::from_table(&table)),
+            certainty: if is_ours { Certainty::Writes } else { Certainty::Elsewhere },
+            is_hidden: !is_ours,
+        });
+    }
+    Some(writers)
+}

@@ -1,0 +1,196 @@
+//! Checks the source variables that determine what the binary log contains. Each finding includes the statement that corrects the
+//! variable.
+
+use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::job::spec::{JobSpec, SinkSpec};
+use peer_replication::stream::transaction_set::PositionForm;
+
+use crate::error::Error;
+use crate::flavor::Flavor;
+use crate::flavor::hosting::Hosting;
+use crate::session::Session;
+use crate::source::binlog::positions;
+
+/// A server variable and the value a source must have.
+struct Setting {
+    id: ErrorCode,
+    name: &'static str,
+    expected: &'static str,
+    severity: Severity,
+}
+
+const fn fatal(id: ErrorCode, name: &'static str, expected: &'static str) -> Setting {
+    Setting {
+        id,
+        name,
+        expected,
+        severity: Severity::Fail,
+    }
+}
+
+/// Returns a setting for which a different value causes only a warning. The documentation of the error code describes the
+/// drawbacks.
+const fn recommended(id: ErrorCode, name: &'static str, expected: &'static str) -> Setting {
+    Setting {
+        severity: Severity::Warn,
+        ..fatal(id, name, expected)
+    }
+}
+
+const SOURCE_SETTINGS: [Setting; 5] = [
+    fatal(ErrorCode::BinlogDisabled, "log_bin", "ON"),
+    fatal(ErrorCode::BinlogFormat, "binlog_format", "ROW"),
+    recommended(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL"),
+    recommended(ErrorCode::BinlogPartialJson, "binlog_row_value_options", ""),
+    // If this is off, transactions may become visible in a different order than they are logged (docs/algorithms/copy.md).
+    fatal(ErrorCode::BinlogCommitOrder, "binlog_order_commits", "ON"),
+];
+
+/// Full row images are required for Kafka, whose records hold whole rows, and for MariaDB, whose partial images cannot be
+/// completed.
+const FULL_ROW_IMAGE: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL")];
+
+/// Without checksums, a corrupted binlog event may go undetected.
+const CHECKSUM: Setting = recommended(ErrorCode::BinlogChecksum, "binlog_checksum", "CRC32");
+
+/// Checks the settings that a job cannot start without.
+pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+    let form = positions::preferred_form(session).await?;
+    let mut findings = vec![check_gtid_features(spec, session.flavor(), form)];
+    let of_sink: &[Setting] = match spec.sink.kind {
+        SinkSpec::Mysql(_) if session.flavor().has_usable_minimal_images() => &[],
+        SinkSpec::Mysql(_) | SinkSpec::Kafka(_) => &FULL_ROW_IMAGE,
+    };
+    let is_replaced = |setting: &Setting| of_sink.iter().any(|own| own.id == setting.id);
+    for setting in SOURCE_SETTINGS.iter().filter(|setting| !is_replaced(setting)).chain(of_sink) {
+        findings.push(check_setting(session, setting).await?);
+    }
+    findings.extend(check_storage(global(session, "binlog_storage_engine").await?));
+    Ok(findings)
+}
+
+/// MariaDB 12.3 can store its binary log in a storage engine, where events have no file offsets. `engine` is `None` if the server
+/// lacks the variable, and empty for ordinary files.
+fn check_storage(engine: Option<String>) -> Option<Finding> {
+    Some(Check::new(ErrorCode::BinlogFormat, "binlog_storage_engine").fail(
+        engine.filter(|engine| !engine.is_empty())?,
+        "none, because peer reads only the traditional binary log format",
+        "restart the server without binlog_storage_engine, or point the job at a replica that does not set it",
+    ))
+}
+
+/// Checks that binlog checksums are enabled.
+pub(super) async fn check_checksum(session: &mut Session) -> Result<Finding, Error> {
+    check_setting(session, &CHECKSUM).await
+}
+
+async fn check_setting(session: &mut Session, setting: &Setting) -> Result<Finding, Error> {
+    let Setting { id, name, expected, .. } = *setting;
+    let check = Check::new(id, name);
+    // If the server lacks the variable, it behaves as if the variable had the expected value. That value was the default when the
+    // variable was introduced.
+    let Some(found) = global(session, name).await? else {
+        return Ok(check.ok("not known to this server"));
+    };
+    if found.eq_ignore_ascii_case(expected) {
+        return Ok(check.ok(if found.is_empty() { "none" } else { expected }));
+    }
+    let fix = fix(setting, session.flavor());
+    let expected = if expected.is_empty() { "none" } else { expected };
+    Ok(check.finding(setting.severity, found, expected, fix))
+}
+
+fn fix(setting: &Setting, flavor: Flavor) -> String {
+    let Setting { name, expected, .. } = *setting;
+    match name {
+        "log_bin" => enable_binlog(flavor),
+        "binlog_checksum" | "binlog_order_commits" => flavor.advice(name, expected),
+        _ => format!(
+            "{}; -- then let the clients reconnect",
+            flavor.advice(name, format!("'{expected}'"))
+        ),
+    }
+}
+
+pub fn enable_binlog(flavor: Flavor) -> String {
+    match flavor.hosting() {
+        Hosting::SelfManaged => "start the server with log_bin and binlog_format = ROW".to_owned(),
+        _ => flavor.advice("log_bin", "ON"),
+    }
+}
+
+/// Returns instructions for enabling GTIDs. `gtid_mode` can change only one step at a time, and can be set to ON only when no
+/// anonymous transaction is left.
+pub fn enable_gtids(flavor: Flavor) -> String {
+    let steps = ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"].map(|mode| flavor.advice("gtid_mode", mode));
+    format!(
+        "{}; {}; -- run the last statement only when ongoing_anonymous_transaction_count is 0 and every job and replica has \
+         caught up",
+        flavor.advice("enforce_gtid_consistency", "ON"),
+        steps.join("; ")
+    )
+}
+
+/// Fails if the job uses a feature that requires MySQL GTIDs, but the job's position is not a MySQL GTID set.
+pub fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Finding {
+    let features = [
+        ("failover (`hosts`, or a group)", spec.source.may_fail_over()),
+        ("two-way replication (`loop`)", spec.has_loop_guard()),
+        ("a relay log (`relay`)", spec.source.relay_bytes.is_some()),
+    ];
+    let used: Vec<_> = features
+        .into_iter()
+        .filter_map(|(name, is_used)| is_used.then_some(name))
+        .collect();
+    gtid_finding("source", &used, flavor, form)
+}
+
+/// For a job with a loop guard, checks that the target has MySQL GTIDs, because the target is also the source of the reverse job.
+pub fn check_two_way_target(flavor: Flavor, form: PositionForm) -> Finding {
+    gtid_finding("target", &["two-way replication (`loop`)"], flavor, form)
+}
+
+fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionForm) -> Finding {
+    let object = format!("positions of the {side}");
+    let check = Check::new(ErrorCode::GtidMode, &object);
+    let (found, fix) = match form {
+        PositionForm::Gtids => return check.ok("GTIDs"),
+        PositionForm::Domains => ("MariaDB's GTIDs", "remove that feature from the job".to_owned()),
+        PositionForm::File => (
+            "file and offset, without GTIDs",
+            format!("{}; or remove that feature from the job", enable_gtids(flavor)),
+        ),
+    };
+    if features.is_empty() {
+        return check.ok(found);
+    }
+    let expected = format!(
+        "MySQL GTIDs from the start of the job, which are required for {}",
+        features.join(" and ")
+    );
+    check.fail(format!("{found}, on {flavor}"), expected, fix)
+}
+
+/// Returns a global variable as text; `None` if the server does not have it.
+pub async fn global(session: &mut Session, name: &str) -> Result<Option<String>, Error> {
+    let sql = format!("SHOW GLOBAL VARIABLES LIKE '{}'", name.replace('_', "\\_"));
+    let row = session.first::<(String, String)>(sql).await?;
+    Ok(row.map(|(_, value)| value))
+}
+
+/// Returns a numeric global variable.
+pub async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
+    Ok(global(session, name).await?.and_then(|value| value.parse().ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_log_in_a_storage_engine_is_refused() {
+        assert!(check_storage(None).is_none() && check_storage(Some(String::new())).is_none());
+        assert_eq!(check_storage(Some("innodb".into())).unwrap().severity, Severity::Fail);
+    }
+}

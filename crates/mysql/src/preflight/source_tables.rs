@@ -1,0 +1,501 @@
+//! Checks a job's tables on the source. Determines which tables the job selects, whether each can be replicated, and which
+//! related objects will not be replicated.
+//!
+//! The facts about each table are sent to the target's side (`TableFacts`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools;
+use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::check::grants::{GrantScope, NARROW_PATTERN_FIX, pattern_scopes};
+use peer_replication::check::report::TableFacts;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Faults;
+use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::redactable;
+use peer_replication::scope::pattern::NamePattern;
+use peer_replication::scope::rule::SelectedTable;
+use peer_replication::scope::selection::unused_rules;
+use peer_replication::scope::table_map::map_of;
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::literal::Literal;
+use peer_schema::quote;
+use peer_schema::row::cascade::find_deep_cascade;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, TableSchema};
+
+use crate::error::Error;
+use crate::flavor::Flavor;
+use crate::grants::Grants;
+use crate::preflight::access::{grant, inconclusive, refused};
+use crate::schema::cascades;
+use crate::schema::inspect::{self, TABLES_PER_BATCH};
+use crate::session::Session;
+use crate::source::tables;
+use crate::suggested_sql::{ADD_KEY_NOTE, add_key};
+
+/// Maximum number of names searched for a spelling suggestion.
+const NAMES_MAX: usize = 10_000;
+
+#[derive(Debug, Default)]
+pub(super) struct ReadableTables {
+    /// All source tables that the job selects.
+    pub chosen: Vec<TableName>,
+    pub usable: Vec<TableFacts>,
+    /// The tables whose definition specifies a directory on the source's disk.
+    placed: Vec<String>,
+    /// Foreign key relations, as pairs of child table and parent table.
+    parents: Vec<(TableName, TableName)>,
+    /// The source definitions of the tables that have generated columns.
+    pub generated: Vec<TableSchema>,
+    /// See the field of the same name in `SourceFacts`.
+    pub deep_cascade: Option<TableName>,
+}
+
+/// Returns the tables that the job selects, and adds a finding for each problem with the selection.
+pub(super) async fn check_selection(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    findings: &mut Vec<Finding>,
+) -> Result<Vec<SelectedTable>, Error> {
+    match tables::chosen(session, spec).await? {
+        Ok(chosen) => {
+            findings.extend(check_unmatched_rules(session, spec, grants, &chosen).await?);
+            Ok(chosen)
+        }
+        Err(Faults(faults)) => {
+            findings.extend(faults.into_iter().map(Finding::from_fault));
+            Ok(Vec::new())
+        }
+    }
+}
+
+/// Returns the job's tables on the source. Adds a finding for each table, and for each problem with the job's table selection.
+pub(super) async fn check(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    findings: &mut Vec<Finding>,
+) -> Result<ReadableTables, Error> {
+    let chosen = check_selection(session, spec, grants, findings).await?;
+    let mut tables = ReadableTables {
+        chosen: chosen.iter().map(|table| table.name.clone()).collect(),
+        ..ReadableTables::default()
+    };
+    let mut readable = BTreeMap::new();
+    let collations = inspect::collations(session, &tables.chosen).await?;
+    let schema_collations = tables::schema_collations(session).await?;
+    let mut schemas = Vec::new();
+    let wanted = spec.scope().selector();
+    for (at, table) in chosen.iter().enumerate() {
+        // `check_table` finds a table still open on the server only if few others were opened since its definition was read.
+        if at % TABLES_PER_BATCH == 0 {
+            let names: Vec<TableName> = chosen[at..]
+                .iter()
+                .take(TABLES_PER_BATCH)
+                .map(|table| table.name.clone())
+                .collect();
+            readable = inspect::readable(session, &names).await?;
+        }
+        let known = readable.remove(&table.name);
+        let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
+            // If the job no longer selects the table, a migration has just dropped or renamed it. That is not a problem, so
+            // remove the finding.
+            if tables::chosen(session, spec)
+                .await?
+                .is_ok_and(|now| now.iter().all(|other| other.name != table.name))
+            {
+                findings.pop();
+                tables.chosen.retain(|name| *name != table.name);
+            }
+            continue;
+        };
+        if !spec.sink.replays_cascades() {
+            findings.extend(unlogged_cascade(&schema));
+            schema.cascades.clear();
+        }
+        findings.extend(other_engine(&schema));
+        tables.parents.extend(
+            schema
+                .definition
+                .parents()
+                .into_iter()
+                .map(|parent| (schema.name.clone(), parent.clone())),
+        );
+        if schema.definition.options.get("DATA DIRECTORY").is_some() {
+            tables.placed.push(schema.name.to_string());
+        }
+        match map_of(&schema, table, &wanted) {
+            Ok(map) => {
+                schema.map = map.map(Box::new);
+                schema.schema_collation = schema_collations.get(&schema.name.schema).cloned();
+                tables
+                    .usable
+                    .push(facts(&schema, table, collations.get(&table.name).cloned().flatten()));
+                schemas.push(schema);
+            }
+            Err(faults) => findings.extend(faults.into_iter().map(Finding::from_fault)),
+        }
+    }
+    let unlogged = schemas.iter().filter(|table| table.has_unlogged_cascades());
+    for error in cascades::unsupported(unlogged, &schemas, |name| wanted.choice(name).is_some()) {
+        let object = format!("table {} of the source", error.fault().object);
+        findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
+    }
+    tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
+    schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
+    tables.generated = schemas;
+    Ok(tables)
+}
+
+/// Warns about each table rule that matches no table, because the rule may contain a typo.
+async fn check_unmatched_rules(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    chosen: &[SelectedTable],
+) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    for which in unused_rules(&spec.tables, &spec.selection, chosen) {
+        let object = format!("tables {which} of the source");
+        let check = Check::new(ErrorCode::NoTableSelected, &object);
+        // Matching tables may exist, but be invisible to the account because it lacks a privilege.
+        if let Some(hidden) = check_visibility(spec, grants).filter(|_| !which.is_exact()) {
+            let found = "none that the account can see";
+            findings.push(check.fail(found, hidden.expected, hidden.fix));
+            continue;
+        }
+        let similar = match (&which.schema, &which.table) {
+            (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => {
+                suggest_table(session, &TableName::new(schema, table)).await?
+            }
+            _ => None,
+        };
+        let fix = match similar {
+            Some(name) => format!(
+                "did you mean {name}? If the name in the job is correct, the job replicates the table once it \
+                is created"
+            ),
+            None => "check the name. If the name is correct, the job replicates the table once the table is created".to_owned(),
+        };
+        let found = "no matching table (either none exists yet, or all matching tables are excluded)";
+        findings.push(check.warn(found, "at least one table", fix));
+    }
+    Ok(findings)
+}
+
+/// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
+fn other_engine(table: &TableSchema) -> Option<Finding> {
+    let engine = table.definition.engine.as_ref()?;
+    let object = format!("table {} of the source", table.name);
+    let check = Check::new(ErrorCode::SourceEngine, &object);
+    Some(check.warn(
+        format!(
+            "engine {engine}: writes are blocked while the copy reads a chunk, and a crash or REPAIR TABLE can change rows \
+             without logging the changes"
+        ),
+        "InnoDB (on a MySQL target, the table uses InnoDB in any case)",
+        format!(
+            "run `peer verify` after the copy and after each crash of the source, or convert the table: ALTER TABLE {} ENGINE = \
+             InnoDB",
+            quote::table(&table.name)
+        ),
+    ))
+}
+
+/// Warns of definitions in which the server may have printed `?` for a character. The target's table is created from that text.
+pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Option<Finding> {
+    let is_doubtful = |table: &TableDefinition| {
+        let defaults = table
+            .columns
+            .iter()
+            .filter_map(|column| column.literal_default())
+            .map(Literal::text);
+        defaults
+            .chain(table.expressions().map(ToString::to_string))
+            .any(|text| text.contains('?'))
+    };
+    let doubtful = tables
+        .usable
+        .iter()
+        .filter(|table| table.definition.as_ref().is_some_and(is_doubtful));
+    let names: Vec<_> = doubtful.map(|table| table.source.to_string()).collect();
+    (!flavor.prints_every_character() && !names.is_empty()).then(|| {
+        let found = format!(
+            "a `?` in a default or an expression of {}; it may represent an emoji, because {flavor} prints emoji as `?`",
+            list(&names)
+        );
+        let expected = "definitions that the server prints exactly";
+        let fix = "if the `?` represents an emoji, create the table on the target before the job starts";
+        Check::new(ErrorCode::SourceTable, "definitions of the source").warn(found, expected, fix)
+    })
+}
+
+/// Returns a warning if the table has a foreign key cascade that the binlog omits, because those changes never reach a Kafka
+/// topic.
+fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
+    let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
+    let object = format!("table {} of the source", table.name);
+    let check = Check::new(ErrorCode::CascadesToKafka, &object);
+    Some(check.warn(
+        format!(
+            "foreign key `{}` cascades from {}, but the server does not log cascaded changes, so Kafka gets no records of them",
+            cascade.constraint, cascade.parent
+        ),
+        "every change in the binlog",
+        "let consumers apply the cascade, let the application change the child rows itself, or use MySQL 9.6 or later",
+    ))
+}
+
+fn facts(table: &TableSchema, chosen: &SelectedTable, collation: Option<String>) -> TableFacts {
+    let on_target = table.on_target();
+    TableFacts {
+        source: table.name.clone(),
+        target: chosen.to.clone(),
+        columns: on_target.columns.clone(),
+        collation,
+        schema_collation: table.schema_collation.clone(),
+        has_key: on_target.key.is_some(),
+        key: on_target.key_names(),
+        definition: Some(TableDefinition {
+            counter: None,
+            ..TableDefinition::clone(&on_target.definition)
+        }),
+    }
+}
+
+/// Returns the table's definition if the table can be replicated. `known` is the definition, if it was already read in bulk.
+async fn check_table(
+    session: &mut Session,
+    name: &TableName,
+    known: Option<TableSchema>,
+    grants: &Grants,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<TableSchema>, Error> {
+    let object = format!("table {name} of the source");
+    let check = Check::new(ErrorCode::SourceTable, &object);
+    let right = grant("SELECT", &quote::table(name), grants);
+    let read = match known {
+        Some(table) => Ok(vec![table]),
+        None => inspect::tables(session, std::slice::from_ref(name)).await,
+    };
+    let mut tables = match read {
+        Ok(tables) => tables,
+        Err(error) if error.disposition() == Disposition::Fatal => {
+            let mut fix = error.fix();
+            // A table that the account may not read looks the same as a missing table.
+            if !grants.has_on_table("SELECT", name) {
+                fix = redactable!("correct its name in the job, or {right}");
+            }
+            if let Some(meant) = suggest_table(session, name).await? {
+                fix = redactable!("did you mean {meant}? Otherwise, {}", fix);
+            }
+            findings.push(refused(check, &error, fix));
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    let sql = format!("SELECT 1 FROM {} LIMIT 0", quote::table(name));
+    let reading = session.first::<u8>(sql).await;
+    match reading {
+        Ok(_) => {}
+        Err(error) if error.disposition() == Disposition::Fatal => {
+            findings.push(refused(check, &error, &right));
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    }
+    let table = tables.pop();
+    findings.push(match table.as_ref().and_then(|table| table.key.as_ref()) {
+        Some(key) => check.ok(format!("key {}", key.index)),
+        None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), check),
+    });
+    Ok(table)
+}
+
+/// Suggests a table that the user may have meant by a nonexistent name: either a similarly named table in the same schema, or a
+/// table of the same name in a similarly named schema.
+async fn suggest_table(session: &mut Session, name: &TableName) -> Result<Option<TableName>, Error> {
+    let tables = format!(
+        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} LIMIT {NAMES_MAX}",
+        quote::text(&name.schema)
+    );
+    let schemas = format!(
+        "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = {} LIMIT {NAMES_MAX}",
+        quote::text(&name.table)
+    );
+    let tables: Vec<String> = session.rows(tables).await?;
+    if tables.contains(&name.table) {
+        return Ok(None);
+    }
+    if let Some(table) = nearest(&name.table, tables.iter().map(String::as_str)) {
+        return Ok(Some(TableName::new(&name.schema, table)));
+    }
+    let schemas: Vec<String> = session.rows(schemas).await?;
+    let schema = nearest(&name.schema, schemas.iter().map(String::as_str));
+    Ok(schema.map(|schema| TableName::new(schema, &name.table)))
+}
+
+fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Finding {
+    let fix = format!("{}; -- {ADD_KEY_NOTE}", add_key(name, columns));
+    let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
+        copy cannot be resumed";
+    check.warn("no key", expected, fix).into_advice()
+}
+
+/// Checks for the LOCK TABLES privilege, which is needed to copy a keyless table that keeps changing.
+pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
+    let check = Check::new(ErrorCode::LockTablesPrivilege, "LOCK TABLES on the source");
+    let lacking: Vec<&TableName> = tables
+        .usable
+        .iter()
+        .filter(|table| !table.has_key && !grants.has("LOCK TABLES", &table.source.schema))
+        .map(|table| &table.source)
+        .collect();
+    let Some(first) = lacking.first() else {
+        return check.ok("granted, or not needed");
+    };
+    let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
+    check.warn(
+        format!("not granted for these tables without a key: {}", list(&names)),
+        "the privilege to lock a table without a key, in case it changes during the copy",
+        grant("LOCK TABLES", &grants.scope(&first.schema), grants),
+    )
+}
+
+/// Returns the schemas of `tables` as a list for `IN (…)`; `None` if there are no tables.
+pub(super) fn schema_list(tables: &[TableName]) -> Option<String> {
+    let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+    let quoted: Vec<String> = schemas.into_iter().map(quote::text).collect();
+    (!quoted.is_empty()).then(|| quoted.join(", "))
+}
+
+/// Reports the source's triggers and events. They are not replicated, but their effects arrive as row changes.
+pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
+    let check = Check::new(ErrorCode::SourceTriggersAndEvents, "triggers and events of the source");
+    let Some(schemas) = schema_list(tables) else {
+        return Ok(Vec::new());
+    };
+    let sql = format!(
+        "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA IN ({schemas})"
+    );
+    let triggers = session.rows::<(String, String, String)>(sql).await?;
+    let of_job = |(schema, _, table): &&(String, String, String)| {
+        tables.iter().any(|known| known.schema == *schema && known.table == *table)
+    };
+    let triggers = triggers
+        .iter()
+        .filter(of_job)
+        .map(|(schema, name, _)| format!("trigger {schema}.{name}"));
+    let sql = format!("SELECT EVENT_SCHEMA, EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA IN ({schemas})");
+    let events = session.rows::<(String, String)>(sql).await?;
+    let events = events.iter().map(|(schema, name)| format!("event {schema}.{name}"));
+    let found: Vec<String> = triggers.chain(events).collect();
+    if found.is_empty() {
+        return Ok(vec![match grants.missing_grants(&["TRIGGER", "EVENT"], tables) {
+            None => check.ok("none"),
+            Some(fix) => inconclusive(
+                check,
+                Severity::Warn,
+                "the triggers and events, which are not created on the target",
+                fix,
+            )
+            .into_advice(),
+        }]);
+    }
+    Ok(vec![check.warn(
+        list(&found),
+        "no triggers or events, because the job does not create them on the target (it does replicate the rows that they write)",
+        "-- save their definitions (SHOW CREATE TRIGGER, SHOW CREATE EVENT), so that you can create them when the target becomes \
+         the primary",
+    )])
+}
+
+/// Reports foreign keys whose parent table is not in the job, and so is not updated on the target.
+pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
+    let check = Check::new(ErrorCode::ParentTableNotInJob, "foreign keys of the source");
+    let outside: Vec<_> = tables
+        .parents
+        .iter()
+        .filter(|(_, parent)| !tables.chosen.contains(parent))
+        .collect();
+    if outside.is_empty() {
+        return check.ok("every parent table is in the job");
+    }
+    let fix = "add the parent tables to the job's [[tables]], or fill them on the target in another way";
+    let found: Vec<_> = outside
+        .iter()
+        .map(|(child, parent)| format!("{child} refers to {parent}"))
+        .collect();
+    let expected = "parent tables in the job: otherwise rows on the target may refer to missing parent rows";
+    check.warn(list(&found), expected, fix)
+}
+
+/// Reports missing privileges that may hide tables from the job's patterns.
+pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
+    let hidden = pattern_scopes(spec)
+        .into_iter()
+        .filter(|scope| !grants.has_scope("SELECT", &scope.to_string()));
+    let fix = |scope: GrantScope| {
+        if scope.includes_system_schema() {
+            format!("-- {NARROW_PATTERN_FIX}")
+        } else {
+            grant("SELECT", &scope.to_string(), grants)
+        }
+    };
+    // The comment comes last, so that it hides no statement.
+    let mut fixes: Vec<String> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
+    fixes.dedup();
+    let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
+    (!fixes.is_empty()).then(|| {
+        inconclusive(
+            Check::new(ErrorCode::InvisibleTables, "tables matching the job's patterns"),
+            Severity::Warn,
+            hidden,
+            fixes.join("; "),
+        )
+    })
+}
+
+/// Warns of tables that look like those of gh-ost or pt-online-schema-change.
+pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> Result<Finding, Error> {
+    let check = Check::new(ErrorCode::OnlineDdlTables, "tables of online schema changes");
+    let left = tables::skipped_helper_tables(session, spec).await?;
+    if left.is_empty() {
+        return Ok(check.ok("none match the job's patterns"));
+    }
+    let names: Vec<String> = left.iter().map(ToString::to_string).collect();
+    Ok(check.warn(
+        format!("{}: matched by a pattern of the job, but not replicated", list(&names)),
+        "these tables only while an online schema change is running, because their rows reach the target only when the schema \
+         change tool swaps the tables",
+        "drop tables that a tool left behind; to replicate such a table anyway, list it in [[tables]] by its exact schema and \
+         table name",
+    ))
+}
+
+/// Reports table options that name a directory on the source's disk.
+pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
+    let check = Check::new(ErrorCode::TableLocation, "files of the source's tables");
+    if tables.placed.is_empty() {
+        return check.ok("in the server's data directory");
+    }
+    check.warn(
+        format!("{} with DATA DIRECTORY", list(&tables.placed)),
+        "tables in the server's data directory, which is where the job creates them on the target",
+        "to keep a table in another directory, create it on the target yourself before the job starts",
+    )
+}
+
+/// Joins the first few items, and appends the number of remaining items.
+pub fn list(found: &[String]) -> String {
+    const SHOWN_MAX: usize = 8;
+    let mut text = found.iter().take(SHOWN_MAX).cloned().collect::<Vec<_>>().join(", ");
+    if found.len() > SHOWN_MAX {
+        text.push_str(&format!(" and {} more", found.len() - SHOWN_MAX));
+    }
+    text
+}

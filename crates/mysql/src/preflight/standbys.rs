@@ -1,0 +1,95 @@
+//! Checks whether a job could fail over to the other servers in its `hosts` list. These findings never block the job, because it
+//! can run without standbys.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::preflight::settings;
+use crate::session::Session;
+use crate::source::binlog::positions;
+use crate::source::session;
+
+/// Timeout for inspecting one standby. It is a small fraction of the timeout for the whole check.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What is wrong with a standby, and its fix.
+type StandbyProblem = (Redactable, Redactable);
+
+/// Returns a finding for each of the job's servers except `chosen`, which is the server that `primary` is connected to.
+pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
+    let mut others = spec.source.servers();
+    others.retain(|server| server != chosen && server.group().is_none());
+    let answers = join_all(others.iter().map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec)))).await;
+    let mut findings = Vec::new();
+    for (server, answer) in others.iter().zip(answers) {
+        let verdict = match answer {
+            Ok(Ok(executed)) => compare(primary, &executed).await,
+            Ok(Err(obstacle)) => Err(obstacle),
+            Err(_) => Err((
+                "the server does not respond".into(),
+                "start the server, or remove it from `hosts`".into(),
+            )),
+        };
+        let object = format!("standby {}", address(server));
+        let check = Check::new(ErrorCode::UnfitStandby, &object);
+        findings.push(match verdict {
+            Ok(()) => check.ok("the job can fail over to this server"),
+            Err((found, fix)) => check.warn(found, "a replica that can take over", fix),
+        });
+    }
+    findings
+}
+
+/// Returns a standby's executed GTID set, or an obstacle if a job could not read from that standby.
+async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
+    let mut session = session::connect(server).await.map_err(classify_problem)?;
+    let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
+    let coverage = crate::preflight::LogCoverage::read(&mut session, spec.has_loop_guard()).await;
+    findings.extend(coverage.map_err(classify_problem)?.findings(spec));
+    let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
+    let logs_updates = session
+        .first::<(String, String)>(sql)
+        .await
+        .map_err(classify_problem)?
+        .is_some();
+    let executed = positions::executed(&mut session, PositionForm::Gtids)
+        .await
+        .map_err(classify_problem)?;
+    session.close().await;
+    match findings.into_iter().find(|finding| finding.severity == Severity::Fail) {
+        Some(failed) => Err((failed.found.map(|found| format!("{}: {found}", failed.object)), failed.fix)),
+        None if logs_updates => Ok(executed),
+        None => Err((
+            "the server does not write replicated changes to its binary log".into(),
+            "start the server with log_replica_updates = ON".into(),
+        )),
+    }
+}
+
+/// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
+/// not look errant.
+async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), StandbyProblem> {
+    let executed = positions::executed(primary, PositionForm::Gtids).await;
+    let errant = standby.subtract(&executed.map_err(classify_problem)?);
+    if errant.is_empty() {
+        return Ok(());
+    }
+    let fix = "inspect these transactions with mysqlbinlog, because the job will also apply them after a failover";
+    Err((
+        format!("errant transactions, which {} does not have: {errant}", primary.address()).into(),
+        fix.into(),
+    ))
+}
+
+fn classify_problem(error: Error) -> StandbyProblem {
+    (error.message(), error.fix())
+}

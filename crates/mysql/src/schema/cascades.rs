@@ -1,0 +1,113 @@
+//! Determines whether the server logs the changes that foreign keys cascade. If it does not, the job receives
+//! only the change to the parent row, and this module decides whether the tables can still be replicated.
+//!
+//! The rules are applied by preflight, by `source::tables` when a job starts or resumes, and by
+//! `stages::source_flow` after a schema change. This module changes nothing.
+
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::scope::online_tool::is_helper_table;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::mapping::TableMap;
+use peer_schema::table::schema::{Cascade, TableSchema};
+
+use crate::error::Error;
+use crate::session::Session;
+
+/// Returns an `Unsuitable` for each foreign key of `children` whose cascades the target cannot repeat, which matters only if the
+/// source does not log them. The target can repeat a cascade only if it has all rows of both tables, and the foreign
+/// key's columns unchanged. `is_chosen` reports whether the job selects a table.
+pub fn unsupported<'a>(
+    children: impl IntoIterator<Item = &'a TableSchema>,
+    tables: &[TableSchema],
+    is_chosen: impl Fn(&TableName) -> bool,
+) -> Vec<Error> {
+    let mut errors = Vec::new();
+    for child in children {
+        for cascade in &child.cascades {
+            let reason = unsupported_reason(child, cascade, tables, &is_chosen);
+            errors.extend(reason.map(|reason| refused(child, cascade, &reason)));
+        }
+    }
+    errors
+}
+
+/// Why the target cannot repeat the cascade; `None` if it can.
+pub fn unsupported_reason(
+    child: &TableSchema,
+    cascade: &Cascade,
+    tables: &[TableSchema],
+    is_chosen: impl Fn(&TableName) -> bool,
+) -> Option<String> {
+    // An online schema change tool has renamed the parent table, and is about to point the foreign key at the new table.
+    if is_helper_table(&cascade.parent.table) && !is_chosen(&cascade.parent) {
+        return None;
+    }
+    let has_all_rows = |table: &TableSchema| table.map.as_deref().is_none_or(TableMap::allows_cascades);
+    // An index that also covers an omitted column does not exist on the target.
+    let has_referenced_columns = |parent: &TableSchema| {
+        let has_index = |table: &TableSchema| {
+            let mut indexes = table.definition.indexes.iter();
+            indexes.any(|index| index.serves(cascade.columns.iter().map(String::as_str)))
+        };
+        cascade.columns.iter().all(|name| parent.is_unchanged(name))
+            && (parent.map.is_none() || has_index(&parent.on_target()) || !has_index(parent))
+    };
+    let parent = tables.iter().find(|table| table.name == cascade.parent);
+    match parent {
+        Some(parent) if !has_all_rows(parent) || !has_referenced_columns(parent) => Some(format!(
+            "the job does not replicate the rows and the key of {} unchanged",
+            parent.name
+        )),
+        None if !is_chosen(&cascade.parent) => Some(format!("{} is not in the job", cascade.parent)),
+        _ if !has_all_rows(child) || child.map.as_ref().is_some_and(|map| map.parent(&cascade.parent).is_none()) => {
+            Some("the job does not replicate the table's rows and that key unchanged".into())
+        }
+        Some(_) | None => None,
+    }
+}
+
+/// Adapts a result of `unsupported` to a foreign key that the source had at the job's position. Changing that key now does not help,
+/// unless the job also leaves the position.
+pub fn in_backlog(error: Error) -> Error {
+    if !matches!(error, Error::Unsuitable { .. }) {
+        return error;
+    }
+    let fault = error.fault();
+    Error::refused(Fault {
+        code: ErrorCode::SourceTable,
+        fix: (fault.fix)
+            .map(|fix| format!("{fix}. After a change on the source, run `peer resync JOB`, which skips the backlog")),
+        ..fault
+    })
+}
+
+fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
+    Error::Unsuitable {
+        object: child.name.to_string(),
+        found: format!(
+            "foreign key `{}` to {}; this server does not log the changes that the foreign key cascades, and {why}",
+            cascade.constraint, cascade.parent
+        )
+        .into(),
+        expected:
+            "one of the following: both tables replicated with all rows and operations and the key's columns, so that the target performs the \
+             cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes"
+                .into(),
+        fix: format!(
+            "change the foreign key to RESTRICT; or run MySQL 9.6 or later without innodb_native_foreign_keys; or exclude {}; or \
+             replicate it and {} without `where`, `to.columns`, `merge`, `on_delete`, `filter.skip`, an origin or a commit time, and \
+             without omitting or masking a column of a foreign key between them",
+            child.name, cascade.parent
+        ),
+    }
+}
+
+/// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when
+/// the server uses InnoDB's native foreign keys.
+pub async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
+    let native = session
+        .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
+        .await?;
+    Ok(native.is_none_or(|(_, value)| value != "OFF"))
+}

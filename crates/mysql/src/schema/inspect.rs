@@ -1,0 +1,405 @@
+//! Reads table definitions from a server. All decoding and writing of rows depends on them.
+//!
+//! `stages::source_flow` and preflight call it with a session and exact names. It refuses what cannot be copied correctly:
+//! a missing table, a view, an engine that stores no rows, or an unknown type.
+
+use std::collections::{BTreeMap, HashMap};
+
+use itertools::Itertools;
+use mysql_async::prelude::{FromRow, FromValue};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::scope::online_tool::is_tool_trigger;
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::printed::escape_non_utf8;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+
+use crate::error::Error;
+use crate::schema::{cascades, defaults, labels};
+use crate::session::Session;
+
+/// Saves the session's settings, and makes the output of SHOW CREATE TABLE predictable. Some SQL modes omit the engine and character
+/// set, a TIMESTAMP default is shown in the session's time zone, and only binary results keep non-ASCII characters in expressions.
+const BEGIN_PRINTING: &str = "SET @peer_mode = @@SESSION.sql_mode, @peer_zone = @@SESSION.time_zone, \
+     @peer_client = @@SESSION.character_set_client, @peer_connection = @@SESSION.collation_connection, \
+     @peer_results = @@SESSION.character_set_results; \
+     SET NAMES utf8mb4; SET SESSION character_set_results = binary, sql_mode = '', time_zone = '+00:00'";
+const END_PRINTING: &str = "SET SESSION sql_mode = @peer_mode, time_zone = @peer_zone, \
+     character_set_client = @peer_client, collation_connection = @peer_connection, character_set_results = @peer_results";
+/// Errors for an unknown schema and an unknown table.
+const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+/// Storage engines that store their rows elsewhere or not at all. For these, the binary log does not reflect what a SELECT
+/// returns.
+const WITHOUT_OWN_ROWS: [&str; 4] = ["BLACKHOLE", "FEDERATED", "MRG_MYISAM", "PERFORMANCE_SCHEMA"];
+
+/// Tables per query, so that their columns stay far below the size limit of a result.
+pub const TABLES_PER_BATCH: usize = 100;
+
+/// The definitions of `names`, in that order.
+///
+/// # Errors
+/// `Unsuitable` names the first table that is missing, has no rows of its own, or has a column whose type or labels are unknown.
+pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
+    session.execute(BEGIN_PRINTING).await?;
+    let tables = read_tables(session, names).await;
+    restore_session_settings(session, tables).await
+}
+
+/// Returns a table's definition; `None` if the table does not exist. The session's settings are unchanged afterwards.
+///
+/// # Errors
+/// The query failed, the definition has an unknown feature, or the server does not reveal an ENUM or SET label.
+pub async fn definition(session: &mut Session, name: &TableName) -> Result<Option<TableDefinition>, Error> {
+    session.execute(BEGIN_PRINTING).await?;
+    let found = read_definition(session, name).await;
+    match restore_session_settings(session, found).await {
+        Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Whether the session can see a table or view of this name.
+pub async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.TABLES WHERE {}",
+        quote::table_condition(name)
+    );
+    session.exists(sql).await
+}
+
+/// Restores the settings that `BEGIN_PRINTING` saved, and returns the outcome.
+async fn restore_session_settings<T>(session: &mut Session, outcome: Result<T, Error>) -> Result<T, Error> {
+    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+        session.execute(END_PRINTING).await?;
+    }
+    outcome
+}
+
+/// Call this only after `BEGIN_PRINTING`.
+async fn read_definition(session: &mut Session, name: &TableName) -> Result<TableDefinition, Error> {
+    let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
+    let mut row: mysql_async::Row = session.first(sql).await?.ok_or_else(|| missing(name))?;
+    let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
+    let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;
+    let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server());
+    let mut table = parsed.map_err(|reason| Error::Unsuitable {
+        object: format!("table {name}"),
+        found: Redactable::sensitive(format!("a definition with {reason}")),
+        expected: "a table without system versioning or other syntax that this version of peer does not know".into(),
+        fix: "exclude the table from the job, or alter it so that it does not use this feature".into(),
+    })?;
+    for column in &mut table.columns {
+        labels::recover(session, name, column).await?;
+    }
+    Ok(table)
+}
+
+/// Whether the server ignores the case of table names.
+pub async fn folds_names(session: &mut Session) -> Result<bool, Error> {
+    Ok(session.first("SELECT @@lower_case_table_names <> 0").await?.unwrap_or(true))
+}
+
+async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
+    let mut tables = Vec::with_capacity(names.len());
+    for some in names.chunks(TABLES_PER_BATCH) {
+        let catalogue = SchemaInfo::read(session, some).await?;
+        for name in some {
+            tables.push(table(session, name, &catalogue).await?);
+        }
+    }
+    Ok(tables)
+}
+
+/// Returns the definitions of the tables that could be read. If one table is unsuitable, its whole batch is omitted, so the
+/// caller should request each missing table individually to find the cause.
+///
+/// # Errors
+/// The connection failed, or another transient error occurred.
+pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, TableSchema>, Error> {
+    let mut readable = BTreeMap::new();
+    for some in names.chunks(TABLES_PER_BATCH) {
+        match tables(session, some).await {
+            Ok(tables) => readable.extend(tables.into_iter().map(|table| (table.name.clone(), table))),
+            Err(error) if error.disposition() == Disposition::Fatal => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(readable)
+}
+
+/// The server's estimates of row counts, in the order of `names`. `None` if it has none.
+pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
+    let estimates = lookup::<Option<u64>>(session, names, "TABLE_ROWS", "TABLES", "TRUE").await?;
+    let estimates: BTreeMap<_, _> = estimates.into_iter().collect();
+    Ok(names.iter().map(|name| estimates.get(name).copied().flatten()).collect())
+}
+
+/// Returns the default collation of each of these tables that exists, keyed by the name as given in `names`.
+pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Option<String>>, Error> {
+    let collations = lookup(session, names, "TABLE_COLLATION", "TABLES", "TRUE").await?;
+    Ok(collations.into_iter().collect())
+}
+
+/// The names of each table's unique indexes, including its primary key.
+pub type UniqueIndexNames = HashMap<TableName, Vec<String>>;
+
+/// Returns the unique indexes of these tables, keyed by the name as given in `names`.
+pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
+    let indexes = lookup(
+        session,
+        names,
+        "INDEX_NAME",
+        "STATISTICS",
+        "NON_UNIQUE = 0 AND SEQ_IN_INDEX = 1",
+    )
+    .await?;
+    Ok(indexes.into_iter().into_group_map())
+}
+
+/// Reads a column of an `information_schema` view for these tables. Each value comes with its table's name as given in `names`,
+/// which a case-insensitive server may spell differently.
+async fn lookup<T>(
+    session: &mut Session,
+    names: &[TableName],
+    column: &str,
+    view: &str,
+    condition: &str,
+) -> Result<Vec<(TableName, T)>, Error>
+where
+    T: Clone + Send + 'static,
+    (String, String, T, bool): FromRow,
+{
+    let mut values = Vec::new();
+    for some in names.chunks(TABLES_PER_BATCH) {
+        let sql = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, {column}, @@lower_case_table_names <> 0 FROM information_schema.{view} \
+             WHERE {} AND {condition}",
+            tables_condition(some)
+        );
+        for (schema, table, value, are_folded) in session.rows::<(String, String, T, bool)>(sql).await? {
+            let found = TableName { schema, table };
+            let is_found = |name: &&TableName| **name == found || are_folded && name.folded() == found.folded();
+            values.extend(some.iter().filter(is_found).map(|name| (name.clone(), value.clone())));
+        }
+    }
+    Ok(values)
+}
+
+/// What information_schema reports about a set of tables. It is queried once for all of them, because each query makes the server
+/// search its catalogue.
+#[derive(Default)]
+struct SchemaInfo {
+    /// The type and storage engine of each table.
+    tables: BTreeMap<TableName, (String, Option<String>)>,
+    /// A column of each table that has an unknown encoding in the binary log, and its type.
+    undecodable: BTreeMap<TableName, (String, String)>,
+}
+
+impl SchemaInfo {
+    async fn read(session: &mut Session, names: &[TableName]) -> Result<Self, Error> {
+        let sql = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE, ENGINE FROM information_schema.TABLES WHERE {}",
+            tables_condition(names)
+        );
+        let mut catalogue = Self::default();
+        for (schema, table, kind, engine) in session.rows::<(String, String, String, Option<String>)>(sql).await? {
+            catalogue.tables.insert(TableName { schema, table }, (kind, engine));
+        }
+        // `/*M!100301 COMPRESSED*/` and `/* mariadb-5.3 */` mark such columns.
+        let sql = format!(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE {} AND COLUMN_TYPE LIKE '%*/'",
+            tables_condition(names)
+        );
+        if session.flavor().server().is_mariadb() && !session.ignores_binlog() {
+            for (schema, table, column, kind) in session.rows::<(String, String, String, String)>(sql).await? {
+                catalogue.undecodable.insert(TableName { schema, table }, (column, kind));
+            }
+        }
+        Ok(catalogue)
+    }
+
+    /// Finds a table and returns it with the server's spelling. A case-insensitive server matches any spelling.
+    fn find(&self, name: &TableName) -> Option<(&TableName, &(String, Option<String>))> {
+        let spelled_otherwise = || self.tables.iter().find(|(found, _)| found.folded() == name.folded());
+        self.tables.get_key_value(name).or_else(spelled_otherwise)
+    }
+}
+
+async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) -> Result<TableSchema, Error> {
+    check_engine(name, catalogue)?;
+    if let Some((column, kind)) = catalogue.undecodable.get(name) {
+        return Err(Error::Unsuitable {
+            object: format!("{name}.{column}"),
+            found: format!("type {kind}").into(),
+            expected: "a column that is not COMPRESSED, and temporal columns in the format of MySQL 5.6.4 or later".into(),
+            fix: format!(
+                "define the column without COMPRESSED, or convert old temporal columns: ALTER TABLE {} FORCE",
+                quote::table(name)
+            ),
+        });
+    }
+    let mut table = TableSchema::defined(name.clone(), read_definition(session, name).await?);
+    if session.flavor().has_usable_minimal_images() {
+        table.defaults = Some(defaults::read(session, &table).await?);
+    }
+    // Without the binary log, no change is replicated, so the target has no cascade to repeat.
+    if session.ignores_binlog() {
+        table.cascades.clear();
+    }
+    let is_unlogged = !table.cascades.is_empty() && cascades::has_unlogged_cascades(session).await?;
+    for cascade in &mut table.cascades {
+        cascade.is_unlogged = is_unlogged;
+    }
+    Ok(table)
+}
+
+/// Returns those of the tables that have the triggers of an online schema change.
+pub async fn with_tool_triggers<'a>(session: &mut Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
+    let mut found = Vec::new();
+    for some in tables.chunks(TABLES_PER_BATCH) {
+        // Planning a query for each table takes longer than finding that their schemas have no trigger.
+        if some.len() > 1 && session.flavor().has_data_dictionary() {
+            let schemas: Vec<String> = some.iter().map(|table| table.schema.clone()).unique().collect();
+            let sql = format!(
+                "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA IN ({})",
+                quote::text_list(&schemas)
+            );
+            if !session.rows::<String>(sql).await?.iter().any(|name| is_tool_trigger(name)) {
+                continue;
+            }
+        }
+        // With any other condition, MySQL 5.7 and MariaDB would open every table of the schema.
+        let select = |(at, table): (usize, &&TableName)| {
+            format!(
+                "SELECT {at}, TRIGGER_NAME FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = {} AND EVENT_OBJECT_TABLE = {}",
+                quote::text(&table.schema),
+                quote::text(&table.table)
+            )
+        };
+        let selects: Vec<String> = some.iter().enumerate().map(select).collect();
+        let triggers: Vec<(usize, String)> = session.rows(selects.join(" UNION ALL ")).await?;
+        let of_tool = triggers.iter().filter(|(_, name)| is_tool_trigger(name));
+        found.extend(of_tool.filter_map(|(at, _)| some.get(*at)));
+    }
+    Ok(found)
+}
+
+fn check_engine(name: &TableName, catalogue: &SchemaInfo) -> Result<(), Error> {
+    let Some((found, (kind, engine))) = catalogue.find(name) else {
+        return Err(missing(name));
+    };
+    check_spelling(name, found)?;
+    match engine {
+        Some(engine) if WITHOUT_OWN_ROWS.contains(&engine.to_uppercase().as_str()) => Err(Error::Unsuitable {
+            object: name.to_string(),
+            found: format!("engine {engine}, which stores no rows of its own").into(),
+            expected: "an engine that stores rows, such as InnoDB or MyISAM".into(),
+            fix: format!(
+                "ALTER TABLE {} ENGINE = InnoDB; -- or exclude the table from the job",
+                quote::table(name)
+            ),
+        }),
+        Some(_) if kind == "BASE TABLE" => Ok(()),
+        Some(_) if kind == "SYSTEM VERSIONED" || kind == "SEQUENCE" => Err(Error::Unsuitable {
+            object: name.to_string(),
+            found: if kind == "SEQUENCE" {
+                "a sequence"
+            } else {
+                "a system-versioned table, whose history cannot be copied with SELECT"
+            }
+            .into(),
+            expected: "an ordinary table".into(),
+            fix: match kind.as_str() {
+                "SEQUENCE" => "exclude the sequence from the job. When you switch to the target, create the sequence there, \
+                 starting at its next value"
+                    .into(),
+                _ => format!(
+                    "exclude the table from the job, or discard the table's history: ALTER TABLE {} DROP SYSTEM VERSIONING",
+                    quote::table(name)
+                ),
+            },
+        }),
+        _ => Err(Error::Unsuitable {
+            object: name.to_string(),
+            found: kind.to_lowercase().into(),
+            expected: "a base table".into(),
+            fix: "specify a table in the job, not a view".into(),
+        }),
+    }
+}
+
+/// Fails if the job spells a table name differently from the server. The binlog uses the server's spelling, so the job would find
+/// the table but none of its changes.
+fn check_spelling(name: &TableName, found: &TableName) -> Result<(), Error> {
+    if name == found {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: name.to_string(),
+        found: format!("the server spells it {found}").into(),
+        expected: "the name exactly as the server spells it".into(),
+        fix: format!("use {found} in the job"),
+    })
+}
+
+fn missing(name: &TableName) -> Error {
+    Error::Unsuitable {
+        object: name.to_string(),
+        found: "a table that does not exist on the source or is not visible to the source account".into(),
+        expected: "a base table".into(),
+        fix: format!(
+            "correct the table name in the job, or GRANT SELECT ON {} to the source account",
+            quote::table(name)
+        ),
+    }
+}
+
+/// Returns the `information_schema` condition that selects the rows for these tables.
+fn tables_condition(names: &[TableName]) -> String {
+    let mut by_schema: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for name in names {
+        by_schema.entry(&name.schema).or_default().push(quote::text(&name.table));
+    }
+    let of_schema = |(schema, tables): (&str, Vec<String>)| {
+        format!(
+            "TABLE_SCHEMA = {} AND TABLE_NAME IN ({})",
+            quote::text(schema),
+            tables.join(", ")
+        )
+    };
+    // Add an `IN` list of schemas, because with only the `OR` conditions the server scans the tables of all schemas.
+    let schemas: Vec<String> = by_schema.keys().map(|schema| quote::text(schema)).collect();
+    let conditions: Vec<String> = by_schema.into_iter().map(of_schema).collect();
+    format!("(TABLE_SCHEMA IN ({}) AND ({}))", schemas.join(", "), conditions.join(" OR "))
+}
+
+/// Like `definition`, for several tables. A table is omitted if it does not exist or its definition cannot be read.
+pub async fn known_definitions(
+    session: &mut Session,
+    names: &[TableName],
+) -> Result<BTreeMap<TableName, TableDefinition>, Error> {
+    session.execute(BEGIN_PRINTING).await?;
+    let mut all = BTreeMap::new();
+    for name in names {
+        match read_definition(session, name).await {
+            Err(error) if error.is_connection_gone() => return Err(error),
+            found => all.extend(found.map(|table| (name.clone(), table))),
+        }
+    }
+    restore_session_settings(session, Ok(all)).await
+}
+
+/// Returns the name of a character set or collation with `utf8mb3` in place of its alias `utf8`.
+pub fn modern_name(name: &str) -> String {
+    match name.strip_prefix("utf8") {
+        Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
+        _ => name.to_owned(),
+    }
+}
+
+/// A field of a row of information_schema, whose types are fixed.
+fn take<T: FromValue + Default>(row: &mut mysql_async::Row, at: usize) -> T {
+    row.take_opt(at).and_then(Result::ok).unwrap_or_default()
+}

@@ -1,0 +1,6 @@
+//! Reads table definitions from any server.
+
+pub mod cascades;
+pub mod defaults;
+pub mod inspect;
+pub mod labels;

@@ -1,0 +1,191 @@
+//! Formats rows for conflict records, as columns and values. Long values are truncated.
+//!
+//! Used by `row_conflict` and by `peer verify`, which names the columns that differ. The text is for display only and is never
+//! parsed or applied.
+
+use std::fmt::Write as _;
+
+use data_encoding::HEXLOWER;
+use peer_replication::apply::conflict::RowDisplay;
+use peer_replication::apply::group_tables::GroupTable;
+use peer_replication::verify::report::ColumnDifference;
+use peer_schema::json::stored_text::{self, VERBATIM};
+use peer_schema::row::layout::Row;
+use peer_schema::row::value::Value;
+use peer_schema::table::schema::{Column, ColumnKind};
+use serde_json::Value as Json;
+
+use crate::sink::rows::literal;
+
+/// Maximum number of characters shown per value (bytes, for binary values). Estimated to be enough to recognize the value.
+const VALUE_CHARS_MAX: usize = 120;
+/// Maximum size of a displayed row, in bytes. Columns beyond the limit are omitted. At this size, 100 records of five rows each
+/// take 8 MB on the target. The limit is an estimate.
+const ROW_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of differing columns reported per row.
+const COLUMNS_MAX: usize = 10;
+/// Character sets whose bytes are UTF-8.
+const UTF8: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
+
+/// Formats a row for display, or the reason why it cannot be decoded.
+pub fn display(table: &GroupTable, row: &Row) -> RowDisplay {
+    let mut values = Vec::with_capacity(table.schema.columns.len());
+    if let Err(error) = table.layout.split(&row.0, &mut values) {
+        return unreadable(&error.to_string());
+    }
+    let mut image = RowDisplay::default();
+    let mut bytes = 0;
+    for (column, raw) in table.schema.columns.iter().zip(values) {
+        let shown = raw.map_or(Json::Null, |raw| value(column, raw));
+        bytes += column.name.len() + shown.as_str().map_or(20, str::len);
+        if bytes > ROW_BYTES_MAX {
+            image.0.push(("…".into(), "more columns, not shown".into()));
+            break;
+        }
+        image.0.push((column.name.clone(), shown));
+    }
+    image
+}
+
+/// Returns the columns whose values differ between two rows of a table. Generated columns are skipped.
+pub fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
+    let (Ok(ours), Ok(theirs)) = (table.layout.values(source), table.layout.values(target)) else {
+        return Vec::new();
+    };
+    let columns = table.schema.columns.iter().zip(ours.into_iter().zip(theirs));
+    let columns = (0..)
+        .zip(columns)
+        .filter(|(at, _)| table.schema.is_compared(*at))
+        .map(|(_, column)| column);
+    let different =
+        columns.filter(|(column, (source, target))| !column.is_generated && !stored_text::is_same_in(column, *source, *target));
+    let shown = |column: &Column, raw: Option<&[u8]>| raw.map_or(Json::Null, |raw| value(column, raw));
+    different
+        .map(|(column, (source, target))| ColumnDifference {
+            column: column.name.clone(),
+            source: shown(column, source),
+            target: shown(column, target),
+        })
+        .take(COLUMNS_MAX)
+        .collect()
+}
+
+pub fn unreadable(reason: &str) -> RowDisplay {
+    RowDisplay(vec![("…".into(), format!("not readable: {reason}").into())])
+}
+
+fn value(column: &Column, raw: &[u8]) -> Json {
+    if let (ColumnKind::Json, [VERBATIM, text @ ..]) = (&column.kind, raw) {
+        return truncate(&String::from_utf8_lossy(text)).into();
+    }
+    let Ok(decoded) = Value::decode(&column.kind, raw) else {
+        return hex(raw).into();
+    };
+    match decoded {
+        Value::Int(value) => value.into(),
+        Value::UInt(value) | Value::Bit(value) => value.into(),
+        Value::Year(value) => value.into(),
+        // Convert through text to keep the FLOAT's shortest representation. A direct conversion to DOUBLE would add spurious
+        // digits.
+        Value::Float(value) => value.to_string().parse::<f64>().unwrap_or_default().into(),
+        Value::Double(value) => value.into(),
+        Value::Enum(number) => label(column, number).into(),
+        Value::Text(bytes) => text(column, bytes).into(),
+        Value::Json(text) => truncate(&text).into(),
+        Value::Bytes(bytes) => hex(&bytes).into(),
+        Value::Set(_) | Value::Decimal(_) | Value::Date(_) | Value::Time(_) | Value::DateTime(_) | Value::Timestamp { .. } => {
+            let mut sql = String::new();
+            match literal::push(&mut sql, column, Some(raw)) {
+                Ok(()) => sql.trim_matches('\'').into(),
+                Err(_) => hex(raw).into(),
+            }
+        }
+    }
+}
+
+/// Returns the label of an ENUM value, or its number if it has no label.
+fn label(column: &Column, number: u16) -> String {
+    let members = match &column.kind {
+        ColumnKind::Enum { members } => members.as_slice(),
+        _ => &[],
+    };
+    let at = usize::from(number).checked_sub(1);
+    let label = at.and_then(|at| members.get(at));
+    label.map_or_else(|| format!("#{number}"), Clone::clone)
+}
+
+/// Formats a string as text if it is valid UTF-8 in a UTF-8 character set, or pure ASCII in latin1. Otherwise, formats it as hex
+/// bytes labelled with the character set.
+fn text(column: &Column, bytes: &[u8]) -> String {
+    let charset = column.charset.as_deref().unwrap_or("binary");
+    match std::str::from_utf8(bytes) {
+        Ok(text) if UTF8.contains(&charset) || (charset == "latin1" && text.is_ascii()) => truncate(text),
+        _ => format!("_{charset} {}", hex(bytes)),
+    }
+}
+
+fn truncate(text: &str) -> String {
+    match text.char_indices().nth(VALUE_CHARS_MAX) {
+        None => text.to_owned(),
+        Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = format!("0x{}", HEXLOWER.encode(&bytes[..bytes.len().min(VALUE_CHARS_MAX)]));
+    if bytes.len() > VALUE_CHARS_MAX {
+        let _ = write!(text, "… ({} bytes)", bytes.len());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::fixtures::{row, table_with_key};
+
+    use super::*;
+
+    fn column(kind: ColumnKind, charset: Option<&str>) -> Column {
+        Column {
+            kind,
+            charset: charset.map(Into::into),
+            ..table_with_key().columns[0].clone()
+        }
+    }
+
+    #[test]
+    fn row_keeps_column_order() {
+        let image = display(&GroupTable::new(table_with_key()), &row(7, -1));
+        assert_eq!(image.0, [("id".to_owned(), 7.into()), ("v".to_owned(), (-1).into())]);
+    }
+
+    #[test]
+    fn binary_is_hex_and_utf8_is_text() {
+        let char_kind = ColumnKind::VarChar { bytes_max: 40 };
+        let shown = |charset: &str, bytes: &[u8]| text(&column(char_kind.clone(), Some(charset)), bytes);
+        assert_eq!(shown("utf8mb4", "größe".as_bytes()), "größe");
+        assert_eq!(shown("latin1", b"plain"), "plain");
+        assert_eq!(shown("latin1", b"gr\xf6\xdfe"), "_latin1 0x6772f6df65");
+        assert_eq!(shown("gbk", "é".as_bytes()), "_gbk 0xc3a9", "bytes that are UTF-8 by chance");
+        assert_eq!(hex(b"\0A"), "0x0041");
+    }
+
+    #[test]
+    fn long_value_is_truncated_with_length() {
+        assert!(truncate(&"é".repeat(500)).ends_with("é… (1000 bytes)"));
+        assert!(hex(&[0; 5000]).ends_with("00… (5000 bytes)"));
+        assert!(hex(&[0; 5000]).len() < 300);
+    }
+
+    #[test]
+    fn formats_floats_and_enum_labels() {
+        assert_eq!(
+            value(&column(ColumnKind::Float, None), &0.1f32.to_le_bytes()).to_string(),
+            "0.1"
+        );
+        let members = vec!["a".to_owned(), "b".to_owned()];
+        let kind = ColumnKind::Enum { members };
+        assert_eq!(value(&column(kind.clone(), None), &[2]), Json::from("b"));
+        assert_eq!(value(&column(kind, None), &[0]), Json::from("#0"));
+    }
+}

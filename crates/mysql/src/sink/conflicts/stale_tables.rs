@@ -1,0 +1,186 @@
+//! The target tables that are being resynchronized, and which of their rows may be deleted to resolve a unique key collision
+//! (docs/algorithms/resync.md#unique).
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+
+use peer_replication::resync::definition::has_same_order;
+use peer_replication::resync::ownership::{OwnedRows, TableOwnership};
+use peer_schema::definition::index::{Index, IndexKind};
+use peer_schema::quote;
+use peer_schema::row::change::Key;
+use peer_schema::sql::name::is_same_name;
+use peer_schema::table::compatibility::overflow_condition;
+use peer_schema::table::schema::{Column, SchemaId, TableSchema};
+
+use crate::error::Error;
+use crate::schema::inspect;
+use crate::sink::committer::Committer;
+use crate::sink::tables::shared;
+use crate::source::chunks::chunk_reader::filter_sql;
+use crate::source::chunks::key_range;
+
+#[derive(Clone, Debug)]
+pub struct StaleTable {
+    /// The result of `TableSchema::owned_part`.
+    pub table: Arc<TableSchema>,
+    pub ownership: TableOwnership,
+    /// Whether a key range selects the same rows as on the source.
+    pub is_ordered: bool,
+    /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
+    /// cannot be encoded, so a comparison treats them as missing.
+    pub overflow: Option<String>,
+    /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
+    /// the columns that only the target has, or it cannot be found because the key is functional.
+    relaxable_keys: Vec<Index>,
+    /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
+    pub owned_rows: String,
+    /// The condition for rows that come after the chunks written so far.
+    unwritten: String,
+    /// The condition for rows that come after the chunks summarized so far.
+    unsummarized: String,
+}
+
+/// Which rows a written row may displace, as SQL conditions.
+#[derive(Clone, Debug)]
+pub struct Displacement {
+    /// Whether an insert may overwrite a row with the same key.
+    pub may_overwrite: bool,
+    /// Whether two keys that the target regards as equal are known to be equal on the source.
+    pub has_same_keys: bool,
+    /// The rows that may be deleted because they have one of its unique values.
+    pub deletable: String,
+    /// The rows whose deletion does not affect a comparison in progress.
+    pub unsummarized: String,
+}
+
+impl StaleTable {
+    /// Reads what the target has now.
+    pub async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
+        let (owner, progress) = committer.owner_and_progress();
+        let source = progress.table(id)?;
+        let table = source.owned_part(None);
+        let current = inspect::definition(&mut *owner.control().await?, &table.name)
+            .await?
+            .unwrap_or_default();
+        let writers = shared::writers(owner, &progress.get().tables, source).await?;
+        let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
+            None => "TRUE".to_owned(),
+            cursor => rows_after(&table, cursor.as_ref())?,
+        };
+        let ownership = TableOwnership::new(source, writers, &current, &[&table.definition]);
+        let is_relaxable = |index: &&Index| {
+            index.kind == IndexKind::Unique
+                && table.key.as_ref().is_none_or(|key| key.index != index.name)
+                && !ownership.foreign_indexes.contains(&index.name)
+                && ownership.is_sole_writer()
+                && (!ownership.has_all_columns() || index.is_functional())
+        };
+        let found = Column::all(&current);
+        let overflow = table.columns.iter().filter_map(|column| {
+            let own = found.iter().find(|own| is_same_name(&own.name, &column.name))?;
+            overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
+        });
+        let owned_rows = match &ownership.rows {
+            OwnedRows::Matching(condition) => format!("{} AND ({condition})", filter_sql(&table)?),
+            OwnedRows::All | OwnedRows::None => filter_sql(&table)?,
+        };
+        Ok(Self {
+            owned_rows,
+            overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
+            relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
+            ownership,
+            is_ordered: has_same_order(&table, &current),
+            table: Arc::new(table),
+            unsummarized: unwritten.clone(),
+            unwritten,
+        })
+    }
+
+    /// Records that the chunk that ends at `high` has been summarized.
+    pub fn set_summarized(&mut self, high: Option<&Key>) -> Result<(), Error> {
+        self.unsummarized = rows_after(&self.table, high)?;
+        Ok(())
+    }
+
+    /// Records that the chunk that ends at `high` is being written.
+    pub fn set_written(&mut self, high: Option<&Key>) -> Result<(), Error> {
+        self.unwritten = rows_after(&self.table, high)?;
+        Ok(())
+    }
+
+    /// The condition for the rows that can be read.
+    pub fn encodable_rows(&self) -> String {
+        format!("({}) IS NOT TRUE", self.overflow.as_deref().unwrap_or("FALSE"))
+    }
+
+    /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
+    pub fn displacement(&self, is_compared: bool) -> Displacement {
+        let ownership = &self.ownership;
+        let may_delete = ownership.rows != OwnedRows::None;
+        let is_restorable = self.is_ordered && ownership.has_all_columns();
+        Displacement {
+            may_overwrite: may_delete || is_compared,
+            has_same_keys: self.is_ordered,
+            deletable: if may_delete && is_restorable {
+                format!("({}) AND ({})", self.unwritten, self.owned_rows)
+            } else {
+                "FALSE".to_owned()
+            },
+            unsummarized: self.unsummarized.clone(),
+        }
+    }
+}
+
+/// Returns the condition for the rows after a chunk. `high` is `None` for the last chunk.
+fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> {
+    match (&table.key, high) {
+        (Some(key), Some(_)) => key_range::condition(table, key, high, None),
+        _ => Ok("FALSE".to_owned()),
+    }
+}
+
+/// Valid for one stream, and until the tables' definitions change.
+#[derive(Debug, Default)]
+pub struct StaleTables {
+    tables: HashMap<SchemaId, StaleTable>,
+    is_invalidated: bool,
+    /// The table whose unique keys must be relaxed before the next stream.
+    blocked: Option<(SchemaId, Vec<Index>)>,
+}
+
+impl StaleTables {
+    pub async fn get(&mut self, committer: &mut Committer, id: SchemaId) -> Result<&mut StaleTable, Error> {
+        if let Entry::Vacant(entry) = self.tables.entry(id) {
+            entry.insert(StaleTable::load(committer, id).await?);
+        }
+        Ok(self.tables.get_mut(&id).expect("it was just inserted"))
+    }
+
+    /// Forgets a table whose resynchronization has ended or begins again.
+    pub fn forget(&mut self, id: SchemaId) {
+        self.tables.remove(&id);
+    }
+
+    /// Records that a row of this table cannot be written. Returns whether relaxing its unique keys may help.
+    pub fn block(&mut self, id: SchemaId) -> bool {
+        let keys = self.tables.get(&id).map(|stale| stale.relaxable_keys.clone());
+        self.blocked = keys.filter(|keys| !keys.is_empty()).map(|keys| (id, keys));
+        self.blocked.is_some()
+    }
+
+    pub fn take_blocked(&mut self) -> Option<(SchemaId, Vec<Index>)> {
+        self.blocked.take()
+    }
+
+    /// Records that a row was deleted from a range that has been summarized.
+    pub fn invalidate(&mut self) {
+        self.is_invalidated = true;
+    }
+
+    /// Whether the comparisons in progress may be wrong, so that the sink must subscribe again.
+    pub fn is_invalidated(&self) -> bool {
+        self.is_invalidated
+    }
+}

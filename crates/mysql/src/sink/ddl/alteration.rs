@@ -1,0 +1,650 @@
+//! Decides how to apply a change of a table's definition to the target, and applies it (docs/algorithms/ddl.md#alter).
+//!
+//! If the change is known to give the same rows, the target runs an `ALTER TABLE` that is printed from the model. Otherwise the table
+//! is also resynchronized, or replaced by a staging table if its key changes. Planning changes nothing.
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use peer_replication::ddl::mask_guard::changed_mask;
+use peer_replication::ddl::online_change;
+use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, verdict};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::remedy::Remedy;
+use peer_replication::redactable;
+use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
+use peer_replication::resync::ownership::{TableOwnership, skips_writes};
+use peer_replication::stream::progress::{CopyRow, ExistingRowsAction};
+use peer_replication::stream::schema_change::{DdlStep, key_differs};
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::change::TableChange;
+use peer_schema::definition::column::{ColumnDefault, ColumnDefinition};
+use peer_schema::definition::compare::{
+    DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
+};
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::safety::{Circumstances, row_risk, unportable_columns};
+use peer_schema::definition::server::ServerVersion;
+use peer_schema::definition::session::DdlSession;
+use peer_schema::quote;
+use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::stable_hash::hex256;
+use peer_schema::table::compatibility::keep_wider_columns;
+use peer_schema::table::mapping::TableMap;
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::shards::{self, OtherShard, ShardChange};
+use tracing::{info, warn};
+
+use crate::error::{Error, Fix};
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::sink::ddl::context::{DdlContext, DdlMode};
+use crate::sink::ddl::mapped;
+use crate::sink::tables::create::CHECK_NAME_TAKEN;
+use crate::sink::tables::ddl_session::{self, LOSSLESS_MODE};
+use crate::sink::tables::shared::{self, SharedTableWriter};
+
+/// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
+/// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
+const CANNOT_ALTER: [u16; 18] = [
+    1025, 1054, 1072, 1510, 1511, 1520, 1553, 1828, 1832, 1845, 1846, 1901, 3106, 3107, 3108, 3837, 3855, 3959,
+];
+
+/// Errors for a value that does not fit its column. Outside strict mode, the source stores such a value of a generated column anyway.
+const VALUE_DOES_NOT_FIT: [u16; 4] = [1264, 1265, 1292, 1406];
+/// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
+const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug)]
+pub(super) struct Alteration {
+    /// The source table's definition after the change.
+    pub table: TableSchema,
+    /// `None` if the target's table stays as it is.
+    pub change: Option<TargetChange>,
+    /// Set if the table is resynchronized or replaced afterwards.
+    pub copy: Option<ExistingRowsAction>,
+    /// Whether new unique keys were left out of `change`, because stale rows may violate them.
+    pub defers_indexes: bool,
+    /// The error with which the job stops unless an operator has approved this plan.
+    pub objection: Option<Error>,
+}
+
+/// What is known about earlier attempts at the same statement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlierAttempts<'a> {
+    pub attempt: &'a Attempt,
+    /// Whether the statement also renames the table and that rename has already been done.
+    pub is_renamed: bool,
+    /// An operator has resumed the job, which had paused because the shards contradict each other.
+    pub accepts_contradictions: bool,
+}
+
+/// A change of a target table. All its definitions are translated for the target.
+#[derive(Debug)]
+pub(super) struct TargetChange {
+    name: TableName,
+    before: TableDefinition,
+    after: TableDefinition,
+    intent: ChangeIntent,
+    /// The definition that the table really has.
+    current: TableDefinition,
+    session: DdlSession,
+    /// Whether a staging table may take the place of the statement without discarding anything.
+    may_replace: bool,
+    /// Whether the table is resynchronized after the statement.
+    is_resynced: bool,
+    /// Why this shard's rows need a resynchronization, although its own change is safe.
+    shard_doubt: Option<String>,
+}
+
+/// Plans `DdlStep::Execute` or `DdlStep::Swap`.
+pub(super) async fn plan(
+    session: &mut Session,
+    at: &DdlContext,
+    step: &DdlStep,
+    earlier: EarlierAttempts<'_>,
+) -> Result<Alteration, Error> {
+    let before = at.known(step.tables()[0])?;
+    let intent = &at.ddl.intent;
+    let mut after = at.resolved_table(&before.name, &mapped::left_out(before, intent))?;
+    let unchanged = |table| Alteration {
+        table,
+        change: None,
+        copy: None,
+        defers_indexes: false,
+        objection: None,
+    };
+    if at.mode == DdlMode::Returning || intent.removes_rows() && before.is_archive() {
+        return Ok(unchanged(after));
+    }
+    // Deleted rows may have the same value in a new key.
+    if before.transforms().deleted_at().is_some() && before.key_names() != after.key_names() && key_differs(before, &after) {
+        return Err(at.archive_risk_error(before, "the table's key changes"));
+    }
+    let others = match before.map {
+        Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before, &after).await?,
+        _ => Vec::new(),
+    };
+    let has_all_rows = at.outcome.is_complete(&before.name)
+        && before.map.as_deref().is_none_or(TableMap::has_all_rows)
+        && !before.state.keeps_rows
+        && others.is_empty();
+    let mut doubt = doubt(at, step, before, &after, has_all_rows);
+    if at.mode == DdlMode::Skip {
+        let table = mapped::skipped(at, before, &after)?;
+        // The values of a new column do not matter, because it is not replicated.
+        return if self::doubt(at, step, before, &table, has_all_rows).is_some() {
+            Err(at.not_skippable())
+        } else {
+            Ok(unchanged(table))
+        };
+    }
+    // Such a target table has no partitions, so a resynchronization finds the removed rows instead.
+    if intent.removes_rows() && before.transforms().shares_table() {
+        return Ok(Alteration {
+            copy: Some(ExistingRowsAction::Compared),
+            ..unchanged(after)
+        });
+    }
+    if intent.removes_rows() {
+        at.require_sole_writer(session, before).await?;
+    }
+    if doubt.is_none() && matches!(step, DdlStep::Swap { .. }) {
+        doubt = row_count_doubt(session, at, before, has_all_rows).await?;
+    }
+    let doubt = doubt.or_else(|| {
+        before
+            .state
+            .is_staged
+            .then(|| "the staging table still has the old definition".into())
+    });
+    if earlier.is_renamed && doubt.is_none() {
+        return Ok(unchanged(after));
+    }
+    let mut planned = TargetChange::new(
+        session,
+        at,
+        step,
+        (before, &mut after),
+        &others,
+        earlier.accepts_contradictions,
+    )
+    .await?;
+    let doubt = doubt.or_else(|| planned.shard_doubt.take());
+    let writers = at.writers(session, before).await?;
+    let given = [&planned.before, &planned.after];
+    let mut ownership = TableOwnership::new(before, writers, &planned.current, &given);
+    if before.state.is_staged {
+        ownership.foreign_columns.clear();
+    } else {
+        after.state.foreign_indexes.clone_from(&ownership.foreign_indexes);
+    }
+    let replaced = discarded_by_staging(at, before, &ownership);
+    planned.may_replace = ownership.is_sole_writer() && replaced.is_none();
+    let is_stale = at.outcome.copy(&before.name).is_some_and(CopyRow::is_resyncing);
+    let defers_indexes = (doubt.is_some() || is_stale) && planned.prepare_resync(&ownership);
+    let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
+    let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
+    let taken = planned
+        .new_columns()
+        .next()
+        .filter(|_| is_anticipated)
+        .map(|column| column.name.clone());
+    let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken.as_ref()?)));
+    let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
+    let has_other_order = !has_same_order(&after.live_target_definition(), &planned.after);
+    let is_misplaced = planned.removes_other_rows();
+    let mut plan = Alteration {
+        change: Some(planned).filter(|_| !is_done && !is_anticipated && !is_misplaced),
+        defers_indexes,
+        ..unchanged(after)
+    };
+    let Some(reason) = doubt else { return Ok(plan) };
+    info!(table = %before.name, reason, "the schema change requires a resynchronization of the table");
+
+    let changes_key = (before.key.is_some() || plan.table.key.is_some()) && key_differs(before, &plan.table);
+    // After a crash, a finished rename would hide whether the table was altered.
+    let is_unsure = has_other_order || is_misplaced || renames_table(at) || has_uncompared_values(&plan.table);
+    let prefers_staging = is_unsure && replaced.is_none();
+    let overwritten = taken.map(|column| format!("the values of column `{column}`"));
+    let lost = if before.state.is_staged || ownership.is_sole_writer() && (changes_key || prefers_staging) {
+        plan.change = None;
+        plan.copy = Some(ExistingRowsAction::Dropped);
+        replaced.or(overwritten)
+    } else {
+        if before.keeps_deleted_rows() || before.key.is_some() && before.transforms().deleted_at().is_some() {
+            require_same_rows(at, step, before, &plan.table)?;
+        }
+        plan.copy = Some(ExistingRowsAction::Compared);
+        overwritten.or_else(|| discarded_by_resync(at, before).map(str::to_owned))
+    };
+    plan.objection = lost.map(|data| loss_objection(at, &reason, &data));
+    Ok(plan)
+}
+
+/// Whether the target stores values that a resynchronization does not compare: the generated columns of a keyless table.
+fn has_uncompared_values(table: &TableSchema) -> bool {
+    let table = table.on_target();
+    table.key.is_none() && (0..table.columns.len()).any(|at| table.columns[at].is_generated && table.is_stored(at))
+}
+
+/// Whether the values that a new column gives the existing rows depend on when and where it is added.
+fn is_volatile(column: &ColumnDefinition) -> bool {
+    column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
+}
+
+fn renames_table(at: &DdlContext) -> bool {
+    at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }))
+}
+
+/// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
+pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
+    let is_resynced = |step: &&DdlStep| matches!(step, DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. });
+    let steps = at.ddl.steps.iter().filter(|_| at.mode == DdlMode::Apply);
+    let mut tables = (steps.filter(is_resynced).flat_map(DdlStep::tables)).filter_map(|name| at.outcome.table(name));
+    tables.find_map(|table| {
+        let reason = format!("table {} must be resynchronized", table.name);
+        Some(loss_objection(at, &reason, discarded_by_resync(at, table)?))
+    })
+}
+
+/// Describes what a resynchronization in place would overwrite although the target rightly has it; `None` if nothing.
+fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
+    if skips_writes(table) {
+        Some("the effect of `filter.skip`")
+    } else if table.key.is_none() && (table.is_merged() || table.keeps_deleted_rows()) {
+        Some("the identity of changed rows, which would appear in their old and new form because the table has no key")
+    } else if at.has_loop_guard && !at.is_paired {
+        Some("changes made at the target's site that have not reached the source yet")
+    } else {
+        None
+    }
+}
+
+/// Describes what a staging table would lack, apart from other writers' rows; `None` if nothing.
+fn discarded_by_staging(at: &DdlContext, table: &TableSchema, ownership: &TableOwnership) -> Option<String> {
+    let computed = unportable_columns(&table.definition, at.server)
+        .into_iter()
+        .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
+    (ownership.foreign_columns.first())
+        .map(|column| format!("column `{column}`, which only the target has"))
+        .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
+        .or(discarded_by_resync(at, table).map(str::to_owned))
+}
+
+fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
+    let found = Redactable::sensitive(format!("{reason}. Making the table equal to the source would discard {data}"));
+    Error::NotReplicable {
+        gtid: at.ddl.gtid.to_string(),
+        found: redactable!("`{}`, after which {}", at.ddl.excerpt(), found),
+        expected: "a change that is known to give the same rows on both servers".into(),
+        fix: Fix::with_remedy("save what only the target has", Remedy::Approve),
+    }
+}
+
+/// Returns why altering the target's table is not known to give the source's rows; `None` if it is.
+fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema, has_all_rows: bool) -> Option<String> {
+    let is_by_tool = matches!(step, DdlStep::Swap { .. });
+    if let DdlStep::Swap { ghost, .. } = step {
+        let ghost = at.outcome.catalog().ghost(ghost);
+        let reason = ghost.map_or(Some("the ghost table is unknown".into()), |ghost| {
+            online_change::mismatch_reason(ghost, before, after)
+        });
+        if reason.is_some() {
+            return reason;
+        }
+    }
+    let circumstances = Circumstances {
+        session: &at.ddl.session,
+        target: at.server,
+        is_by_tool,
+        has_all_rows,
+        may_keep_wider_columns: before.keeps_history()
+            || before.is_merged()
+            || before.transforms().has_origin()
+            || before.state.was_shared,
+        plain_columns: &after.plain_columns(),
+        omitted_columns: &after.omitted_columns(),
+    };
+    let change = TableChange {
+        before: &before.definition,
+        after: &after.definition,
+        intent: &at.ddl.intent,
+    };
+    changed_mask(before, after, &at.ddl.intent).or_else(|| row_risk(change, circumstances))
+}
+
+/// A tool can omit rows for reasons that the log does not show, so the row count of its table must equal that of the target table.
+/// Returns the reason for resynchronizing the table if the counts differ or cannot be compared.
+async fn row_count_doubt(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+    has_all_rows: bool,
+) -> Result<Option<String>, Error> {
+    if discarded_by_resync(at, table).is_some() {
+        warn!(table = %table.name, "the rows of an online schema change cannot be counted; `peer verify` shows whether the tool \
+                                    omitted any rows");
+        return Ok(None);
+    }
+    let is_comparable = has_all_rows && !at.has_loop_guard && !table.has_unlogged_cascades();
+    let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
+        return Ok(Some("the rows of the new table cannot be counted".into()));
+    };
+    let sql = format!("SELECT COUNT(*) FROM {}", quote::table(table.target_name()));
+    let counting = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a count of rows", async |conn| {
+        conn.query_first::<u64, _>(sql).await
+    });
+    let found = counting.await?.unwrap_or_default();
+    Ok((found != expected).then(|| format!("the new table has {expected} rows, and the old table has {found}")))
+}
+
+/// Returns the other shards of a merged table. First takes a user lock, so that only one job at a time alters that table. The
+/// lock is held until the session ends, which is after the commit.
+async fn other_shards(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+    after: &TableSchema,
+) -> Result<Vec<OtherShard>, Error> {
+    let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
+    let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
+    let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
+        conn.query_first::<Option<i64>, _>(lock).await
+    });
+    if locking.await?.flatten() != Some(1) {
+        let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
+        let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
+        return Err(Error::Waiting {
+            object: format!("table {}", table.target_name()),
+            found: format!("another job to finish altering {}{place}", table.target_name()),
+            expected: "one schema change at a time on a merged table".into(),
+            fix: "No action needed: the job continues when that schema change has finished.".into(),
+        });
+    }
+    let others = at.other_writers(session, &table.name, table.target_name()).await?;
+    let shard = |other: &SharedTableWriter| OtherShard {
+        who: other.who.clone(),
+        definition: at.target_definition(&other.table),
+        retired_columns: other.table.state.retired_columns.clone(),
+        is_former: false,
+    };
+    let mut shards: Vec<_> = others.iter().map(shard).collect();
+    // The rows of a shard that has left its job keep their columns and their values.
+    if shared::has_former_shards(session, table, &others).await? {
+        let mut former = at.target_definition(after);
+        let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
+        former.checks.clone_from(&current.checks);
+        former.columns.retain(|column| current.column(&column.name).is_none());
+        former.columns.extend(current.columns);
+        shards.push(OtherShard {
+            who: "a shard that has left its job".into(),
+            definition: former,
+            retired_columns: Vec::new(),
+            is_former: true,
+        });
+    }
+    Ok(shards)
+}
+
+/// Fails unless a table that keeps deleted rows can be resynchronized. The keys must still identify the same rows, and no
+/// retained value may be dropped.
+fn require_same_rows(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema) -> Result<(), Error> {
+    let counter = |table: &TableSchema| {
+        table
+            .definition
+            .columns
+            .iter()
+            .find(|column| column.is_auto_increment)
+            .map(|column| column.name.clone())
+    };
+    let is_numbered = counter(after).is_some() && counter(after) != counter(before);
+    if is_numbered || key_differs(before, after) {
+        return Err(at.archive_risk_error(before, "the keys of the rows change"));
+    }
+    let reused = after
+        .columns
+        .iter()
+        .find(|column| has_name(&at.ddl.intent.dropped_columns, &column.name));
+    match reused.filter(|_| matches!(step, DdlStep::Swap { .. })) {
+        Some(column) => Err(at.archive_risk_error(
+            before,
+            &format!("the binary log does not show where the values of `{}` come from", column.name),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
+pub(super) fn definition_hash(definition: &TableDefinition) -> String {
+    let text = String::from(TableDefinition {
+        counter: None,
+        server: ServerVersion::default(),
+        ..definition.clone()
+    });
+    hex256(text.as_bytes())[..60].to_owned()
+}
+
+/// Fails if the target table differs from `expected` in a way that changes which rows it stores. Other differences are logged.
+pub(super) fn require_expected(
+    at: &DdlContext,
+    name: &TableName,
+    expected: &TableDefinition,
+    differences: &[DefinitionDifference],
+) -> Result<(), Error> {
+    for difference in differences
+        .iter()
+        .filter(|difference| difference.kind != Discrepancy::Undecided)
+    {
+        if matches!(
+            difference.part,
+            TablePart::Column | TablePart::UniqueKey | TablePart::ForeignKey
+        ) {
+            return Err(at.unexpected_definition(name, differences, expected));
+        }
+        warn!(table = %name, difference = %Redactable::sensitive(&difference.text), "the target's definition is not the expected one");
+    }
+    Ok(())
+}
+
+impl TargetChange {
+    /// For a merged table, also updates the retired columns in `after`.
+    async fn new(
+        session: &mut Session,
+        at: &DdlContext,
+        step: &DdlStep,
+        (before, after): (&TableSchema, &mut TableSchema),
+        others: &[OtherShard],
+        is_accepted: bool,
+    ) -> Result<Self, Error> {
+        let name = before.target_name().clone();
+        let source = &at.ddl.session;
+        // The source's mode may truncate values, which must not happen to rows that only the target has.
+        let is_replayed =
+            matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && !before.transforms().shares_table();
+        // A definition that an earlier version stored does not say which server it comes from.
+        let mut old = before.clone();
+        old.definition_mut().server = after.definition.server;
+        let mut change = Self {
+            current: inspect::definition(session, &name).await?.unwrap_or_default(),
+            name,
+            before: at.target_definition(&old),
+            after: at.target_definition(after),
+            intent: mapped::target_intent(at, before, after)?,
+            may_replace: false,
+            is_resynced: false,
+            shard_doubt: None,
+            session: DdlSession {
+                sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
+                ..source.clone()
+            },
+        };
+        if before.keeps_history() {
+            // Deleted rows miss the updates that make the source's rows fit a narrower column.
+            let old_name = |name: &str| {
+                let mut columns = change.before.columns.iter();
+                columns
+                    .find(|old| change.intent.supplies(&old.name, name))
+                    .map(|old| old.name.clone())
+            };
+            keep_wider_columns(&mut change.after, &change.current, old_name);
+            keep_wider_columns(&mut change.before, &change.current, |name| Some(name.to_owned()));
+        }
+        if !others.is_empty() {
+            let is_filled = |column: &&ColumnDefinition| is_volatile(column) && change.current.column(&column.name).is_some();
+            let filled = change.new_columns().find(is_filled);
+            let filled = filled.map(|column| column.name.clone());
+            let shard = ShardChange {
+                target: &change.current,
+                change: change.model(),
+                others,
+                retired_columns: &before.state.retired_columns,
+                is_accepted,
+            };
+            let merged = shards::merge(&shard).map_err(|contradiction| Error::ShardsDisagree {
+                gtid: at.ddl.gtid.to_string(),
+                statement: at.ddl.excerpt(),
+                reason: format!("table {} {}", before.name, contradiction.reason).into(),
+            })?;
+            let stale = filled.or(merged.stale_column);
+            change.shard_doubt = stale.map(|column| format!("column `{column}` may not have this shard's values"));
+            after.state.retired_columns = merged.retired_columns;
+            change.before = change.current.clone();
+            change.after = merged.definition;
+            change.intent = merged.intent;
+        }
+        Ok(change)
+    }
+
+    /// Lets the statement succeed on rows that differ from the source's. Returns whether it now leaves out unique keys.
+    fn prepare_resync(&mut self, ownership: &TableOwnership) -> bool {
+        self.is_resynced = true;
+        self.session.sql_mode = ddl_session::resync_mode(ownership);
+        let mut enforced = self.before.clone();
+        enforced.indexes.retain(|index| self.current.index(&index.name).is_some());
+        enforced.rename_columns(&|old| Some(self.intent.new_column_name(old).to_owned()), true);
+        defer_unique_keys(&mut self.after, &enforced)
+    }
+
+    /// Whether the statement would remove partitions that hold other rows than on the source.
+    fn removes_other_rows(&self) -> bool {
+        self.intent.removes_rows()
+            && !have_same_partitions(&self.before, &self.current)
+            && !have_same_partitions(&self.after, &self.current)
+    }
+
+    fn model(&self) -> TableChange<'_> {
+        TableChange {
+            before: &self.before,
+            after: &self.after,
+            intent: &self.intent,
+        }
+    }
+
+    /// Returns the journal entry to write before the statement runs.
+    pub(super) fn attempt(&self) -> Attempt {
+        Attempt::Begun {
+            before: definition_hash(&self.current),
+        }
+    }
+
+    /// Whether an earlier owner or an operator has already made the change (docs/algorithms/ddl.md#takeover).
+    ///
+    /// # Errors
+    /// An earlier owner began the change, and the table has neither the old nor the new definition.
+    fn is_done(&self, at: &DdlContext, attempt: &Attempt) -> Result<bool, Error> {
+        if *attempt == Attempt::None {
+            return Ok(false);
+        }
+        let unmet = self.model().unmet(&self.current);
+        let has_effect = if self.model().is_detectable() {
+            Some(unmet.is_empty()).filter(|_| !is_unchanged(&self.before, &self.current))
+        } else {
+            // Only names or options change, unless the statement discards values, which is safe to repeat.
+            Some(attempt.is_begun()).filter(|_| self.intent.dropped_columns.is_empty() && !self.intent.removes_rows())
+        };
+        match verdict(attempt, &definition_hash(&self.current), has_effect) {
+            TakeoverDecision::Unclear => {
+                Err(at.unexpected_definition(&self.name, &differences(&self.after, &self.current), &self.after))
+            }
+            decision => Ok(decision == TakeoverDecision::Done),
+        }
+    }
+
+    /// Whether an operator added or renamed the columns before the source did, so that the statement would fail.
+    fn is_anticipated(&self) -> bool {
+        let is_taken =
+            |column: &ColumnDefinition| self.before.column(&column.name).is_none() && self.current.column(&column.name).is_some();
+        self.after.columns.iter().any(is_taken) && self.model().unmet(&self.current).is_empty()
+    }
+
+    fn new_columns(&self) -> impl Iterator<Item = &ColumnDefinition> {
+        self.after
+            .columns
+            .iter()
+            .filter(|column| self.model().origin(&column.name).is_none())
+    }
+
+    /// Returns a reason for resynchronizing the table that lies in the target's table; `None` if there is none.
+    fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
+        let volatile = self.new_columns().find(|column| is_made_by_hand && is_volatile(column));
+        let renames = self.intent.renamed_columns.iter().any(|(old, new)| old != new);
+        match volatile {
+            Some(column) => Some(format!(
+                "column `{}` was added by hand, and may have other values than on the source",
+                column.name
+            )),
+            None if self.removes_other_rows() => Some("the target's table has other partitions".into()),
+            // After a crash, the definition would not show whether the statement has run.
+            None if renames && definition_hash(&self.before) == definition_hash(&self.after) => {
+                Some("columns exchange their names and positions".into())
+            }
+            None => None,
+        }
+    }
+
+    /// Runs the statement, if there is anything to do.
+    pub(super) async fn execute(&mut self, session: &mut Session) -> Result<(), Error> {
+        match self.run_statement(session).await {
+            Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
+                self.before.prefix_checks(&self.name.table);
+                self.after.prefix_checks(&self.name.table);
+                self.run_statement(session).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn run_statement(&self, session: &mut Session) -> Result<(), Error> {
+        let [before, after, current] = [&self.before, &self.after, &self.current].map(|table| table.in_zone_of(&self.session));
+        let change = TableChange {
+            before: &before,
+            after: &after,
+            intent: &self.intent,
+        };
+        if self.is_resynced {
+            ddl_session::alter_before_resync(session, &self.name, change, &current, &self.session).await
+        } else {
+            ddl_session::alter_as(session, &self.name, change, &current, &self.session).await
+        }
+    }
+
+    /// Compares the table's real definition with the expected one.
+    pub(super) async fn check(&self, session: &mut Session, at: &DdlContext) -> Result<(), Error> {
+        let found = inspect::definition(session, &self.name).await?.unwrap_or_default();
+        require_expected(at, &self.name, &self.after, &self.model().unmet(&found))
+    }
+
+    /// Whether a staging table may replace the table after the statement has failed with `error`.
+    pub(super) fn may_copy_instead(&self, at: &DdlContext, step: &DdlStep, error: &Error) -> bool {
+        let is_curable = if self.is_resynced || matches!(step, DdlStep::Swap { .. }) {
+            error.disposition() == Disposition::Fatal && !error.is_missing_privilege()
+        } else {
+            let has_generated = self.after.columns.iter().any(|column| column.generated.is_some());
+            let is_curable = |code| CANNOT_ALTER.contains(&code) || has_generated && VALUE_DOES_NOT_FIT.contains(&code);
+            error.server_code().is_some_and(is_curable) && is_unchanged(&self.before, &self.current)
+        };
+        is_curable && self.may_replace && !renames_table(at)
+    }
+}

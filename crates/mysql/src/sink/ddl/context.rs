@@ -1,0 +1,272 @@
+//! The job state shared by the steps of one schema change, and the translation of names between source and target.
+
+use itertools::Itertools;
+use peer_replication::ddl::outcome::DdlOutcome;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ids::JobId;
+use peer_replication::redactable;
+use peer_replication::resync::ownership::OtherWriters;
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::scope::selector::TableSelector;
+use peer_replication::scope::table_map::with_map;
+use peer_replication::stream::schema_change::{Ddl, DdlStep};
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::compare::DefinitionDifference;
+use peer_schema::definition::safety::unportable_columns;
+use peer_schema::definition::server::ServerVersion;
+use peer_schema::definition::translate::for_target;
+use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::target_table::staging_name;
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::sink::ownership::meta::Meta;
+use crate::sink::tables::create;
+use crate::sink::tables::shared::{self, SharedTableWriter};
+
+/// Maximum characters of a definition shown in an error.
+const SHOWN_MAX: usize = 2_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DdlMode {
+    Apply,
+    /// The target is left unchanged, and later rows include only the columns that both sides have.
+    Skip,
+    /// The statement originated on this target and was replicated to the source, so only the stored definitions need to change.
+    Returning,
+}
+
+#[derive(Debug)]
+pub(super) struct DdlContext {
+    pub meta: Meta,
+    pub job: JobId,
+    pub protected: ProtectedSchemas,
+    pub wanted: TableSelector,
+    pub ddl: Ddl,
+    pub mode: DdlMode,
+    pub server: ServerVersion,
+    /// Whether applications also write to the target. If so, the target's tables may have changes that the source has not
+    /// received yet.
+    pub has_loop_guard: bool,
+    /// Whether the job has a `reverse_job`, and so knows which of those changes are on their way to the source.
+    pub is_paired: bool,
+    /// The state of the tables after the steps executed so far.
+    pub outcome: DdlOutcome,
+}
+
+impl DdlContext {
+    pub(super) fn known(&self, name: &TableName) -> Result<&TableSchema, Error> {
+        self.outcome.table(name).ok_or_else(|| self.unknown(name))
+    }
+
+    /// Returns the other source tables that are replicated into the same target table.
+    pub(super) async fn other_writers(
+        &self,
+        session: &mut Session,
+        name: &TableName,
+        target: &TableName,
+    ) -> Result<Vec<SharedTableWriter>, Error> {
+        let tables: Vec<&TableSchema> = self.outcome.tables().filter(|table| table.name != *name).collect();
+        shared::writers_of(session, &self.meta, &self.job, tables.into_iter(), target).await
+    }
+
+    /// Returns who else writes to the target table of `table`.
+    pub(super) async fn writers(&self, session: &mut Session, table: &TableSchema) -> Result<OtherWriters, Error> {
+        let others = self.other_writers(session, &table.name, table.target_name()).await?;
+        shared::classify(session, &self.meta, &self.job, table, &others, self.has_loop_guard).await
+    }
+
+    /// Fails if the target table also contains rows from other writers. Such a table must not be dropped, emptied, renamed or
+    /// reloaded.
+    pub(super) async fn require_sole_writer(&self, session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+        let others = self.other_writers(session, &table.name, table.target_name()).await?;
+        let writers = shared::classify(session, &self.meta, &self.job, table, &others, false).await?;
+        let other = match (others.first(), writers) {
+            (Some(other), _) => Some(format!("{} is written", other.who)),
+            (None, OtherWriters::Unknown) => Some("data from another writer (merge = true) is written".into()),
+            (None, OtherWriters::DisjointShards) => Some("a table that has left its job was written".into()),
+            (None, OtherWriters::None | OtherWriters::TargetSite) => None,
+        };
+        // In two-way replication, a filtered table counts as shared, because the target's own site writes the rows outside the
+        // filter.
+        if self.has_loop_guard && (other.is_some() || table.map.as_ref().is_some_and(|map| map.filter.is_some())) {
+            return Err(shared::two_way_table_error(&self.ddl, table));
+        }
+        other.map_or(Ok(()), |other| Err(shared::shared_table_error(&self.ddl, table, &other)))
+    }
+
+    /// Returns the name that a foreign key must use for this target table. If the table has a staging table, that is the one to
+    /// refer to, because the live table may still have an older definition.
+    pub(super) fn referenced_name(&self, parent: &TableName) -> TableName {
+        let is_staged = self
+            .outcome
+            .tables()
+            .any(|table| table.state.is_staged && table.target_name() == parent);
+        if is_staged { staging_name(parent) } else { parent.clone() }
+    }
+
+    /// Returns the definition that the table must have on the target.
+    pub(super) fn target_definition(&self, table: &TableSchema) -> TableDefinition {
+        let mut definition = create::translated(&table.live_target_definition(), self.server);
+        definition.map_parents(|parent| Some(self.referenced_name(parent)));
+        definition
+    }
+
+    /// Returns the source table that the statement creates or alters, with the job's mapping and what is known about its target table.
+    /// Columns in `left_out` are not replicated.
+    pub(super) fn resolved_table(&self, name: &TableName, left_out: &[String]) -> Result<TableSchema, Error> {
+        let mut table = self
+            .ddl
+            .resolved_table()
+            .filter(|table| table.name == *name)
+            .ok_or_else(|| self.unknown(name))?
+            .clone();
+        let before = self.outcome.table(name);
+        table.state = before.map(|before| before.state.clone()).unwrap_or_default();
+        table.choose_plain_columns(self.server);
+        if let Some(before) = before {
+            // If the operator has given the target an expression for such a column, the column stays generated.
+            let mut computed = unportable_columns(&before.definition, self.server);
+            computed.retain(|old| !before.is_plain(old) && !has_name(&self.ddl.intent.dropped_columns, old));
+            let is_computed = |name: &String| computed.iter().any(|old| self.ddl.intent.new_column_name(old) == name);
+            table.state.plain_columns.retain(|name| !is_computed(name));
+            // An ordinary column stays so until the table is copied again, because the target might compute other values for it.
+            for old in &before.state.plain_columns {
+                let column = table.definition.column(self.ddl.intent.new_column_name(old));
+                if let Some(column) = column.filter(|column| column.generated.is_some() && !table.is_plain(&column.name)) {
+                    table.state.plain_columns.push(column.name.clone());
+                }
+            }
+        }
+        table.schema_collation = self.ddl.schema_collation.clone().or_else(|| before?.schema_collation.clone());
+        for cascade in &mut table.cascades {
+            cascade.is_unlogged = self.ddl.has_unlogged_cascades;
+        }
+        with_map(table, &self.wanted, left_out).map_err(|faults| self.violates_rules(&faults))
+    }
+
+    /// Returns the features that the statement adds to a table and for which the target has no equivalent.
+    pub(super) fn missing_features(&self) -> Vec<String> {
+        let missing = |table: &TableSchema| {
+            let table = table.live_target_definition();
+            for_target(&table.definition, &table.name.table, self.server).missing
+        };
+        let looked_up = self.ddl.steps.iter().find_map(|step| match step {
+            DdlStep::Replace { by: Some(by), .. } => Some(by.table.clone()),
+            _ => None,
+        });
+        let after = looked_up.or_else(|| self.resolved_table(&self.ddl.resolved_table()?.name, &[]).ok());
+        let Some(after) = after.filter(|_| self.mode == DdlMode::Apply && !self.ddl.is_preparatory()) else {
+            return Vec::new();
+        };
+        let known = self.outcome.table(&after.name).map(missing).unwrap_or_default();
+        missing(&after)
+            .into_iter()
+            .filter(|feature| !known.contains(feature))
+            .collect()
+    }
+
+    /// Returns the error for a target table whose definition is not the one that the statement should have given it.
+    pub(super) fn unexpected_definition(
+        &self,
+        table: &TableName,
+        differences: &[DefinitionDifference],
+        expected: &TableDefinition,
+    ) -> Error {
+        let shown = |text: String| text.lines().map(str::trim).join(" ").chars().take(SHOWN_MAX).collect();
+        Error::DdlUnclear {
+            gtid: self.ddl.gtid.to_string(),
+            statement: self.ddl.excerpt(),
+            table: table.to_string(),
+            found: shown(differences.iter().map(|difference| &difference.text).join("; ")),
+            expected: shown(expected.show(table)),
+        }
+    }
+
+    pub(super) fn violates_rules(&self, faults: &[Fault]) -> Error {
+        let texts: Vec<String> = faults
+            .iter()
+            .map(|fault| format!("{}: {}", fault.object, fault.found))
+            .collect();
+        self.refused(
+            &texts.join("; "),
+            "a table that still fits `columns`, `to.columns`, `where`, `add` and `mask` in its [[tables]] entry",
+        )
+    }
+
+    /// Returns the error for a statement that the job's rules do not allow. The target has not been changed yet.
+    pub(super) fn refused(&self, found: &str, expected: &str) -> Error {
+        Error::NotReplicable {
+            gtid: self.ddl.gtid.to_string(),
+            found: redactable!("`{}`: {found}", self.ddl.excerpt()),
+            expected: expected.into(),
+            fix: "correct the job's [[tables]] entries with `peer submit --update`, and run `peer resync JOB`".into(),
+        }
+    }
+
+    /// Returns the error for a statement that cannot be skipped, because the target's rows would then differ from the source's.
+    pub(super) fn not_skippable(&self) -> Error {
+        let kind = self.ddl.kind.as_str();
+        Error::NotReplicable {
+            gtid: self.ddl.gtid.to_string(),
+            found: redactable!(
+                "`{}`, which changes the table's rows but is skipped by the job's policy",
+                self.ddl.excerpt()
+            ),
+            expected: format!("{kind} that leaves the rows unchanged"),
+            fix: format!("remove {kind} from `on_ddl` and `filter.skip`, then run `peer restart`").into(),
+        }
+    }
+
+    /// Returns the error raised when the source replaces the contents of a table whose deleted rows are kept on the target.
+    pub(super) fn archive_risk_error(&self, table: &TableSchema, reason: &str) -> Error {
+        let target = table.target_name();
+        Error::NotReplicable {
+            gtid: self.ddl.gtid.to_string(),
+            found: redactable!(
+                "`{}`, while {target} keeps rows that the source has deleted, and {reason}",
+                self.ddl.excerpt()
+            ),
+            expected: "a table whose keys still identify the rows that the target has kept".into(),
+            fix:
+                "copy the rows that the target has kept to a backup table. Then remove the original table from the job, drop it \
+                on the target, and add it to the job again"
+                    .into(),
+        }
+    }
+
+    /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.
+    pub(super) fn name_conflict(&self, target: &TableName) -> Error {
+        Error::Unsuitable {
+            object: format!("table {target} on the target"),
+            found: redactable!("existing rows when the source ran `{}`", self.ddl.excerpt()),
+            expected: "a table that is empty or does not exist".into(),
+            fix: "rename or drop the table on the target, then run `peer restart`".into(),
+        }
+    }
+
+    /// Like `name_conflict`, for a target table that also has rows of other origins, or rows that are marked as deleted.
+    pub(super) fn rows_conflict(&self, table: &TableSchema) -> Error {
+        let rows = table.transforms().part_filter().unwrap_or_default();
+        Error::Unsuitable {
+            object: format!("table {} on the target", table.target_name()),
+            found: redactable!("existing rows with {rows} when the source ran `{}`", self.ddl.excerpt()),
+            expected: format!("no rows that count as rows of the new table {}", table.name),
+            fix: format!("delete the rows with {rows}, or change them to keep them; then run `peer restart`"),
+        }
+    }
+
+    /// Returns the error for a step on an unknown table. That is a bug, because steps are planned only for known tables.
+    fn unknown(&self, table: &TableName) -> Error {
+        Error::Unsuitable {
+            object: format!("transaction {} on the source", self.ddl.gtid),
+            found: redactable!(
+                "table {table} in `{}`, for which the target has no stored definition",
+                self.ddl.excerpt()
+            ),
+            expected: "a table of the job".into(),
+            fix: "this is a bug: report it with the job file".into(),
+        }
+    }
+}

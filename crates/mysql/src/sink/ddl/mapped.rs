@@ -1,0 +1,147 @@
+//! Relates the columns and names of a source table to those on the target, across a schema change.
+
+use std::collections::BTreeMap;
+
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::table::mapping::MappedColumn;
+use peer_schema::table::reshape::name_after;
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::target_table::staging_name;
+
+use crate::error::Error;
+use crate::sink::ddl::context::DdlContext;
+
+/// Returns the table's definition after a skipped statement. The target is unchanged, and rows include only the columns that
+/// both sides have.
+pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<TableSchema, Error> {
+    let intent = &at.ddl.intent;
+    let impossible = |found: String| {
+        let expected = "a change that can be skipped: added or dropped columns, indexes, constraints, options";
+        at.refused(&format!("the policy skips the statement, but {found}"), expected)
+    };
+    if intent.removes_rows()
+        || before.definition.partitioning != after.definition.partitioning
+            && !intent.repartitions
+            && after.definition.partitioning.is_some()
+    {
+        return Err(impossible("a partition operation may remove rows".into()));
+    }
+    if before.key_names() != after.key_names() {
+        return Err(impossible("the table's key changes".into()));
+    }
+    let mut left = left_out(before, intent);
+    for column in &after.columns {
+        match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
+            None => left.push(column.name.clone()),
+            Some(old) if !is_same_name(&old.name, &column.name) => {
+                return Err(impossible(format!("column `{}` is renamed", old.name)));
+            }
+            Some(old) if (&old.kind, &old.charset, old.is_generated) != (&column.kind, &column.charset, column.is_generated) => {
+                return Err(impossible(format!(
+                    "the data type, character set or generated attribute of column `{}` \
+                    changes",
+                    old.name
+                )));
+            }
+            Some(_) => {}
+        }
+    }
+    at.resolved_table(&after.name, &left)
+}
+
+/// Returns the columns that are not replicated because the schema change that added them was skipped. The names reflect any
+/// renames in `intent`.
+pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<String> {
+    let old = before.map.iter().flat_map(|map| map.left_out.iter());
+    let kept = old.filter(|name| !has_name(&intent.dropped_columns, name));
+    kept.map(|name| intent.new_column_name(name).to_owned()).collect()
+}
+
+/// Returns the renames to run atomically on the target, including those of staging tables. `departures` gives the new target name
+/// of each table that leaves the job.
+pub(super) fn renames(
+    at: &DdlContext,
+    pairs: &[(TableName, TableName)],
+    moved: &[(TableName, Option<TableName>)],
+    departures: &BTreeMap<&TableName, TableName>,
+) -> Vec<(TableName, TableName)> {
+    let wanted = &at.wanted;
+    let on_target = |name: &TableName| at.outcome.table(name).map_or(name, TableSchema::target_name).clone();
+    let to = |before: &TableName, after: &Option<TableName>| match after {
+        Some(after) => wanted.choice(after).map_or_else(|| after.clone(), |chosen| chosen.to),
+        None => departures[before].clone(),
+    };
+    let all: Vec<(TableName, TableName)> = moved
+        .iter()
+        .map(|(before, after)| (on_target(before), to(before, after)))
+        .collect();
+    let has_source_names = |((before, _), (from, to)): (&(TableName, Option<TableName>), &(TableName, TableName))| {
+        before == from && *to == name_after(before, pairs)
+    };
+    let is_own_schema = |name: &TableName| {
+        all.iter()
+            .any(|(from, to)| from.schema == name.schema || to.schema == name.schema)
+    };
+    let is_plain = moved.iter().zip(&all).all(has_source_names) && pairs.iter().all(|(_, to)| is_own_schema(to));
+    let is_staged = |name: &TableName| at.outcome.table(name).is_some_and(|table| table.state.is_staged);
+    let staged = moved
+        .iter()
+        .zip(&all)
+        .filter(|((before, after), _)| is_staged(before) && after.is_some());
+    let staged: Vec<_> = staged.map(|(_, (from, to))| (staging_name(from), staging_name(to))).collect();
+    if is_plain && staged.is_empty() {
+        return pairs.to_vec();
+    }
+    let moving: Vec<_> = all.into_iter().chain(staged).filter(|(from, to)| from != to).collect();
+    let is_taken = |name: &TableName| moving.iter().any(|(from, _)| from == name);
+    if !moving.iter().any(|(_, to)| is_taken(to)) {
+        return moving;
+    }
+    let between = |at: usize, to: &TableName| TableName::new(&to.schema, format!("peer_rename_{at}"));
+    let out = moving
+        .iter()
+        .enumerate()
+        .map(|(at, (from, to))| (from.clone(), between(at, to)));
+    let back = moving.iter().enumerate().map(|(at, (_, to))| (between(at, to), to.clone()));
+    out.chain(back).collect()
+}
+
+/// Returns the statement's intent in terms of the target table's columns.
+pub(super) fn target_intent(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<ChangeIntent, Error> {
+    let mut intent = ChangeIntent {
+        renamed_columns: Vec::new(),
+        ..at.ddl.intent.clone()
+    };
+    let mut unclaimed = replicated_columns(before);
+    for (source, name) in replicated_columns(after) {
+        let Some(old) = before.columns.iter().find(|old| at.ddl.intent.supplies(&old.name, &source)) else {
+            continue;
+        };
+        let place = unclaimed.iter().position(|(known, _)| *known == old.name).ok_or_else(|| {
+            let found = format!(
+                "column `{source}` takes its values from `{}`, which is not replicated",
+                old.name
+            );
+            at.refused(&found, "columns whose values are already on the target")
+        })?;
+        intent.rename_column(&unclaimed.remove(place).1, &name);
+    }
+    intent.dropped_columns = unclaimed.into_iter().map(|(_, name)| name).collect();
+    Ok(intent)
+}
+
+/// Returns the source and target names of the replicated columns, in the target's order.
+fn replicated_columns(table: &TableSchema) -> Vec<(String, String)> {
+    match table.map.as_ref().filter(|map| !map.columns.is_empty()) {
+        None => table
+            .columns
+            .iter()
+            .map(|column| (column.name.clone(), column.name.clone()))
+            .collect(),
+        Some(map) => {
+            let pair = |mapped: &MappedColumn| (table.columns[mapped.at].name.clone(), mapped.name.clone());
+            map.columns.iter().map(pair).collect()
+        }
+    }
+}

@@ -1,0 +1,445 @@
+//! Runs a schema change of the source on the target exactly once, even if the owner crashes partway through
+//! (docs/algorithms/ddl.md).
+//!
+//! `applier` drives the phases once all earlier groups are committed: `begin` opens a session and reads the journal, `plan` works
+//! out the result, `record_intent` commits the intent, `run` executes, and `commit` stores the new definitions and the GTID. Both
+//! commits are fenced. `plan` and `run` use only their own session, so the caller can keep the owner's other sessions alive.
+
+use itertools::Itertools;
+use mysql_async::prelude::Queryable;
+use peer_replication::ddl::outcome::DdlOutcome;
+use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::Seq;
+use peer_replication::job::remedy::Remedy;
+use peer_replication::redactable;
+use peer_replication::resync::ownership::OtherWriters;
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::scope::selector::TableSelector;
+use peer_replication::stream::catalog::CatalogChange;
+use peer_replication::stream::progress_edit::ListEdit;
+use peer_replication::stream::schema_change::{Ddl, DdlStep};
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+use tracing::warn;
+
+use crate::error::{Error, Fix};
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::sink::committer::Committer;
+use crate::sink::ddl::alteration::{self, EarlierAttempts, TargetChange};
+use crate::sink::ddl::context::{DdlContext, DdlMode};
+use crate::sink::ddl::journal::{self, Intent, Marker};
+use crate::sink::ddl::steps::{StepPlan, Steps};
+use crate::sink::tables::ddl_session;
+
+/// The errors for a statement on a missing table: no such file (MySQL 5.7), no such schema, and no such table.
+const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];
+
+/// The job's settings for one schema change.
+#[derive(Clone, Copy, Debug)]
+pub struct DdlRequest {
+    pub mode: DdlMode,
+    /// Set if an operator must approve the change, whatever it does.
+    pub approval: Option<ApprovalReason>,
+    /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
+    /// at this change, the change counts as approved.
+    pub restarts: u64,
+    /// Whether the job has a `reverse_job`.
+    pub is_paired: bool,
+}
+
+#[derive(Debug)]
+pub struct DdlRun {
+    session: Session,
+    marker: Marker,
+    at: DdlContext,
+    restarts: u64,
+    /// Sequence number of the commit that wrote the intent to the journal, or 0 if no intent has been written yet.
+    seq: Seq,
+    attempt: Attempt,
+    plan: StepPlan,
+    /// The journal entry to write before the plan runs; `None` unless the plan has a statement that must not run twice.
+    planned_attempt: Option<Attempt>,
+    is_refused: bool,
+    /// Whether planning failed because an operator must approve the plan.
+    has_objection: bool,
+}
+
+impl DdlRun {
+    /// Opens the session, kills any session of an earlier owner, and reads from the journal how far that owner got.
+    pub async fn begin(
+        ddl: &Ddl,
+        request: DdlRequest,
+        wanted: TableSelector,
+        protected: ProtectedSchemas,
+        committer: &mut Committer,
+    ) -> Result<Self, Error> {
+        let meta = committer.owner().meta().clone();
+        let job = committer.owner().job().clone();
+        let mut session = committer.owner().connect_for_schema_change().await?;
+        let has_loop_guard = committer.owner().has_loop_guard();
+        if has_loop_guard {
+            let origin = ddl.origin.through(&committer.committed().get().source_uuid);
+            session.set_origin(origin.signed(committer.owner().origin().key()));
+        }
+        let progress = committer.committed().get();
+        let (seq, attempt) = match journal::pending(&mut session, &meta, &job).await? {
+            Some(intent) if intent.gtid == ddl.gtid.to_string() => (intent.seq, intent.attempt),
+            // Ignore an unfinished journal entry if progress already includes its transaction. This happens when the affected
+            // table was copied again in the meantime.
+            Some(intent) if !intent.gtid.parse().is_ok_and(|gtid| progress.executed.contains(&gtid)) => {
+                return Err(intent_mismatch(&intent, ddl));
+            }
+            _ => (Seq(0), Attempt::None),
+        };
+        let outcome = DdlOutcome::begin(progress, ddl, &wanted);
+        let at = DdlContext {
+            ddl: with_mode(ddl, request.mode),
+            outcome,
+            server: session.flavor().server(),
+            protected,
+            mode: request.mode,
+            meta,
+            job,
+            wanted,
+            has_loop_guard,
+            is_paired: request.is_paired,
+        };
+        let mut run = Self {
+            session,
+            marker: Marker::new(&at.meta, &at.job),
+            at,
+            restarts: request.restarts,
+            seq,
+            attempt,
+            plan: StepPlan::default(),
+            planned_attempt: None,
+            is_refused: false,
+            has_objection: false,
+        };
+        run.require_sole_writer().await?;
+        let missing = run.at.missing_features();
+        let reasons: Vec<ApprovalReason> = request
+            .approval
+            .into_iter()
+            .chain((!missing.is_empty()).then_some(ApprovalReason::Feature))
+            .collect();
+        let is_approved = |reason: &ApprovalReason| run.attempt.is_approved(*reason, run.restarts);
+        if !matches!(run.attempt, Attempt::Refused { .. }) && !reasons.iter().all(is_approved) {
+            run.record_pause(&reasons, committer).await?;
+            return Err(if missing.is_empty() {
+                approval_required(ddl)
+            } else {
+                no_equivalent(&run.at, &missing)
+            });
+        }
+        Ok(run)
+    }
+
+    /// Refuses a statement that acts on a whole target table if that table also contains rows from other writers.
+    async fn require_sole_writer(&mut self) -> Result<(), Error> {
+        let is_whole = |step: &&DdlStep| {
+            matches!(
+                step,
+                DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { by: None, .. } | DdlStep::Rename { .. }
+            )
+        };
+        let steps = self.at.ddl.steps.iter().filter(|_| self.at.mode == DdlMode::Apply);
+        for step in steps.filter(is_whole) {
+            for table in step.tables().into_iter().filter_map(|name| self.at.outcome.table(name)) {
+                // Dropping or truncating a shard with an origin removes only its own rows.
+                let is_confined = table.transforms().has_origin()
+                    && !matches!(step, DdlStep::Rename { .. })
+                    && self.at.writers(&mut self.session, table).await? != OtherWriters::Unknown;
+                if !is_confined {
+                    self.at.require_sole_writer(&mut self.session, table).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records in the journal that the job is waiting for an operator for these reasons, unless that is already recorded.
+    async fn record_pause(&mut self, new: &[ApprovalReason], committer: &mut Committer) -> Result<(), Error> {
+        let (before, mut reasons) = match self.attempt.clone() {
+            Attempt::Asked { before, reasons } => (before, reasons),
+            Attempt::Refused { before } => (before, Vec::new()),
+            Attempt::None | Attempt::Begun { .. } => {
+                let altered = self
+                    .at
+                    .ddl
+                    .resolved_table()
+                    .and_then(|table| self.at.outcome.table(&table.name));
+                let current = match altered {
+                    Some(table) => inspect::definition(&mut self.session, table.target_name()).await?,
+                    None => None,
+                };
+                (alteration::definition_hash(&current.unwrap_or_default()), Vec::new())
+            }
+        };
+        let known = reasons.len();
+        reasons.extend(new.iter().map(|reason| (*reason, self.restarts)));
+        let reasons: Vec<_> = reasons.into_iter().unique_by(|(reason, _)| *reason).collect();
+        if reasons.len() > known {
+            write_intent(&self.at.ddl, &Attempt::Asked { reasons, before }, committer).await?;
+        }
+        Ok(())
+    }
+
+    fn renames(&self) -> bool {
+        self.at.mode == DdlMode::Apply && self.at.ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }))
+    }
+
+    /// Plans the steps, and determines whether an earlier owner has already run them. Does not change the job's tables.
+    pub async fn plan(&mut self) -> Result<(), Error> {
+        let planned = Box::pin(self.plan_steps()).await;
+        self.explain_refusal(planned).await
+    }
+
+    async fn plan_steps(&mut self) -> Result<(), Error> {
+        self.plan.is_renamed = self.renames() && self.attempt.is_begun() && self.marker.is_renamed(&mut self.session).await?;
+        let earlier = EarlierAttempts {
+            attempt: &self.attempt,
+            is_renamed: self.plan.is_renamed,
+            accepts_contradictions: self.attempt.is_approved(ApprovalReason::Shards, self.restarts),
+        };
+        // First record any information about the online schema change tool (gh-ost or pt-online-schema-change), because the plan
+        // for swapping in the ghost table depends on it.
+        for step in &self.at.ddl.steps {
+            if let DdlStep::Catalog(change @ CatalogChange::GhostTool { .. }) = step {
+                self.at.outcome.note(change, &self.at.ddl);
+            }
+        }
+        let session = &mut self.session;
+        let at = &self.at;
+        let mut objection = alteration::replacement_objection(at);
+        for step in &at.ddl.steps {
+            match step {
+                DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
+                    let alteration = self
+                        .plan
+                        .alteration
+                        .insert(alteration::plan(session, at, step, earlier).await?);
+                    objection = alteration.objection.take();
+                    self.planned_attempt = alteration.change.as_ref().map(TargetChange::attempt);
+                }
+                DdlStep::Exchange { table, with, .. } if can_exchange(session, at, [table, with]).await? => {
+                    let before = checksum(session, at.known(with)?.target_name()).await?;
+                    let is_due = verdict(&self.attempt, &before, Some(self.attempt.is_begun())) == TakeoverDecision::Run;
+                    self.plan.exchange = Some(is_due);
+                    self.planned_attempt = is_due.then_some(Attempt::Begun { before });
+                }
+                _ => {}
+            }
+        }
+        match objection {
+            Some(objection) if self.attempt.is_approved(ApprovalReason::Plan, self.restarts) => {
+                warn!(%objection, "continuing, because an operator has approved the schema change");
+            }
+            Some(objection) => {
+                self.has_objection = true;
+                return Err(objection);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Commits a journal entry for the change before it runs. Does nothing if the entry already exists or if every step is safe
+    /// to repeat.
+    pub async fn record_intent(&mut self, committer: &mut Committer) -> Result<(), Error> {
+        let is_needed = self.renames() || self.planned_attempt.is_some();
+        if !is_needed || self.attempt.is_begun() {
+            return Ok(());
+        }
+        if self.renames() {
+            self.marker.create(&mut self.session).await?;
+        }
+        self.attempt = self
+            .planned_attempt
+            .take()
+            .unwrap_or(Attempt::Begun { before: String::new() });
+        self.seq = write_intent(&self.at.ddl, &self.attempt, committer).await?;
+        Ok(())
+    }
+
+    /// Executes the steps, without a time limit.
+    pub async fn run(&mut self) -> Result<(), Error> {
+        let steps = Steps {
+            session: &mut self.session,
+            at: &mut self.at,
+            marker: &self.marker,
+            plan: std::mem::take(&mut self.plan),
+            is_refused: &mut self.is_refused,
+        };
+        let outcome = steps.run().await;
+        self.explain_refusal(outcome).await
+    }
+
+    /// Converts the target's refusal of a statement into an error that includes both the statement and the server's message.
+    async fn explain_refusal(&mut self, outcome: Result<(), Error>) -> Result<(), Error> {
+        match &outcome {
+            Err(error @ Error::Server { code, message, .. }) if error.disposition() == Disposition::Fatal => {
+                let missing_table = if TABLE_NOT_FOUND.contains(code) {
+                    self.missing_table().await?
+                } else {
+                    None
+                };
+                Err(Error::DdlFailed {
+                    gtid: self.at.ddl.gtid.to_string(),
+                    statement: self.at.ddl.excerpt(),
+                    reason: redactable!("error {code}: {}", message),
+                    missing_table: missing_table.map(Box::new),
+                })
+            }
+            _ => outcome,
+        }
+    }
+
+    /// Returns the first of the affected target tables that does not exist.
+    async fn missing_table(&mut self) -> Result<Option<TableName>, Error> {
+        let names: Vec<TableName> = self.at.outcome.tables().map(|table| table.target_name().clone()).collect();
+        for name in names {
+            if !inspect::table_exists(&mut self.session, &name).await? {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
+    /// that the job is waiting for an operator.
+    pub async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
+        if self.has_objection {
+            return self.record_pause(&[ApprovalReason::Plan], committer).await;
+        }
+        if matches!(error, Error::ShardsDisagree { .. }) {
+            return self.record_pause(&[ApprovalReason::Shards], committer).await;
+        }
+        if !self.is_refused {
+            return Ok(());
+        }
+        let refused = journal::refused_statement(&self.at.meta, &self.at.job, self.seq);
+        let next = committer.committed().next();
+        committer.commit(&[refused], next, 0).await.map(drop)
+    }
+
+    /// Commits the new definitions and the GTID. Returns the number of the commit, and the changes to the list of tables.
+    pub async fn commit(mut self, committer: &mut Committer) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+        let renames = self.renames();
+        let DdlContext {
+            ddl,
+            meta,
+            job,
+            outcome,
+            protected,
+            ..
+        } = self.at;
+        let edit = outcome.finish(committer.committed().get());
+        for (_, table) in edit.tables.changed() {
+            protected.check_writable(table.target_name()).map_err(Error::unsuitable)?;
+        }
+        let tables = edit.tables.clone();
+        let mut next = committer.committed().next();
+        next.edit = Some(Box::new(edit));
+        if !ddl.has_rows() {
+            next.executed.add(&ddl.gtid);
+            next.fingerprint.record(&ddl.gtid, ddl.commit_us);
+            next.position.clone_from(&ddl.position);
+        }
+        let done = journal::done_statements(&meta, &job, self.seq, &ddl.gtid);
+        let seq = committer
+            .commit(if self.seq == Seq(0) { &[] } else { &done }, next, ddl.commit_us)
+            .await?;
+        if renames {
+            self.marker.remove(&mut self.session).await?;
+        }
+        committer.owner().close_session(self.session).await?;
+        Ok((seq, tables))
+    }
+}
+
+/// Returns the schema change with the steps that this mode requires.
+fn with_mode(ddl: &Ddl, mode: DdlMode) -> Ddl {
+    let mut ddl = ddl.clone();
+    if mode == DdlMode::Skip {
+        ddl.skip_creation();
+    }
+    ddl
+}
+
+/// Returns the checksum that shows whether an `EXCHANGE PARTITION` has run, because a second run would undo it. If the partition and
+/// the table have identical rows, the checksum does not change, but a second run is then harmless.
+async fn checksum(session: &mut Session, table: &TableName) -> Result<String, Error> {
+    let sql = format!("CHECKSUM TABLE {}", quote::table(table));
+    let reading = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "the checksum of a table", async |conn| {
+        conn.query_first::<(String, Option<u64>), _>(sql).await
+    });
+    Ok(reading
+        .await?
+        .and_then(|(_, checksum)| checksum)
+        .unwrap_or_default()
+        .to_string())
+}
+
+/// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target, in the same partitions.
+async fn can_exchange(session: &mut Session, at: &DdlContext, names: [&TableName; 2]) -> Result<bool, Error> {
+    let mut is_possible = at.mode == DdlMode::Apply && at.ddl.session.server.is_like(at.server);
+    for name in names {
+        let table = at.known(name)?;
+        is_possible = is_possible
+            && at.outcome.is_complete(name)
+            && table
+                .map
+                .as_ref()
+                .is_none_or(|map| map.has_all_rows() && map.columns.is_empty())
+            && at.other_writers(session, name, table.target_name()).await?.is_empty();
+    }
+    Ok(is_possible)
+}
+
+async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -> Result<Seq, Error> {
+    let next = committer.committed().next();
+    let owner = committer.owner();
+    let intent = journal::intent_statements(owner.meta(), owner.job(), next.seq, ddl, attempt);
+    committer.commit(&intent, next, 0).await
+}
+
+fn no_equivalent(at: &DdlContext, missing: &[String]) -> Error {
+    Error::NotReplicable {
+        gtid: at.ddl.gtid.to_string(),
+        found: redactable!(
+            "`{}`, but {} has no equivalent of {}",
+            at.ddl.excerpt(),
+            Redactable::from(at.server.to_string()),
+            Redactable::sensitive(missing.join(", or of "))
+        ),
+        expected: "a definition that the target can express".into(),
+        fix: Fix::with_remedy(
+            "remove the table from the job, or accept the change without this feature and run `peer verify JOB` afterwards",
+            Remedy::Approve,
+        ),
+    }
+}
+
+fn approval_required(ddl: &Ddl) -> Error {
+    Error::DdlWaits {
+        gtid: ddl.gtid.to_string(),
+        statement: ddl.excerpt(),
+        kind: ddl.kind.as_str(),
+    }
+}
+
+fn intent_mismatch(intent: &Intent, ddl: &Ddl) -> Error {
+    Error::Unsuitable {
+        object: "the journal of schema changes on the target".into(),
+        found: intent
+            .statement
+            .map(|statement| format!("transaction {}, `{statement}`, started but not finished", intent.gtid)),
+        expected: format!("transaction {}, which comes next on this source", ddl.gtid),
+        fix: "point the job at the source that it used before, or run `peer resync JOB`".into(),
+    }
+}

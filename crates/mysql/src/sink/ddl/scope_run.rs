@@ -1,0 +1,322 @@
+//! Applies a change in the job's set of tables to the target (docs/algorithms/copy.md#scope).
+//!
+//! `target` drives this once everything before the change is committed. First the tables are created or altered, which the next
+//! owner can repeat. Then one fenced transaction commits the new scope, the definitions and what is to be copied.
+//! Rows are removed only after that. A table that must be emptied or recreated stays marked in the job's progress until that is
+//! done, so that the next owner can finish the work.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use itertools::Itertools;
+use peer_replication::copy::deferred_index::deferred_indexes;
+use peer_replication::ids::Seq;
+use peer_replication::resync::ownership::OtherWriters;
+use peer_replication::stream::progress::{CopyRow, ExistingRowsAction};
+use peer_replication::stream::scope_change::ScopeChange;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{TableSchema, TableState};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use crate::error::Error;
+use crate::schema::inspect::{self, table_exists};
+use crate::session_settings::strict_mode;
+use crate::sink::committed_progress::NextProgress;
+use crate::sink::committer::Committer;
+use crate::sink::ddl::pending_indexes::drop_plain_indexes;
+use crate::sink::ddl::{foreign_keys, staging};
+use crate::sink::ownership::shared_store;
+use crate::sink::table_manager::TableManager;
+use crate::sink::tables::{create, ddl_session, triggers};
+use crate::sink::target_tables::TargetTables;
+
+/// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
+/// table are blocked during this wait.
+const TRUNCATE_WAIT_S: u32 = 1;
+/// Interval between attempts to truncate a table while it is being emptied row by row.
+const TRUNCATE_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of rows deleted per transaction when a table is emptied row by row. Estimated to take a second or two.
+const EMPTIED_ROWS: u64 = 20_000;
+/// Interval between heartbeats during a series of short queries. Other peers may take over the job after 3 s without a heartbeat.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The normal lock wait timeout of the session in seconds, as set by `SessionPurpose::WriteRows`.
+const LOCK_WAIT_S: u32 = 10;
+
+/// Sends the owner's heartbeats during work that consists of many short steps.
+#[derive(Debug)]
+struct KeepAlive {
+    at: Instant,
+}
+
+impl KeepAlive {
+    fn new() -> Self {
+        Self { at: Instant::now() }
+    }
+
+    /// Sends a heartbeat if one is due. Call it between steps, while no row is being written.
+    async fn ping_if_due(&mut self, committer: &mut Committer) -> Result<(), Error> {
+        if self.at.elapsed() >= KEEPALIVE_INTERVAL {
+            committer.owner().send_heartbeat();
+            self.at = Instant::now();
+        }
+        Ok(())
+    }
+}
+
+/// Creates the missing tables, then commits the scope change. The scope change is the last item of the current stream.
+pub async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
+    let before = committer.committed().get().clone();
+    let mut after: Vec<TableSchema> = before.tables.clone();
+    after.retain(|table| !change.affects(&table.name));
+    let mut present: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
+    after.extend(change.copied.iter().map(|by| by.table.clone()));
+    let names: Vec<TableName> = change.copied.iter().map(|by| by.table.target_name().clone()).collect();
+    for name in &names {
+        registry.protected().check_writable(name).map_err(Error::unsuitable)?;
+    }
+    triggers::require_privilege(committer.owner(), &names).await?;
+    let is_restart = change.restart.is_some();
+    let mut inside = Vec::new();
+    if let Some(restart) = &change.restart {
+        let owner = committer.owner();
+        create::check_pair(&restart.source_uuid, owner.server_uuid())?;
+        owner.set_source(&restart.source_uuid);
+        let origin = owner.origin().clone();
+        inside.push(format!("DELETE FROM {}", owner.meta().job_rows("ddl_journal", owner.job())));
+        committer.session().await?.session().set_origin(origin);
+    }
+    let mut copy = Vec::new();
+    let mut change = change.clone();
+    ddl_session::relax_checks(committer.session().await?.session()).await?;
+    let mut alive = KeepAlive::new();
+    for table in before.tables.iter().filter(|_| is_restart) {
+        let successor = after.iter().find(|next| next.target_name() == table.target_name());
+        if successor.is_some() || change.abandons(&table.name) {
+            alive.ping_if_due(committer).await?;
+            drop_former_constraints(table, successor, &before.tables, committer, registry).await?;
+        }
+    }
+    let is_kept = |table: &TableSchema| {
+        change
+            .copied
+            .iter()
+            .any(|by| by.table.name == table.name && by.table.has_same_destination(table))
+    };
+    let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
+    let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
+    for by in &mut change.copied {
+        alive.ping_if_due(committer).await?;
+        let known = before.tables.iter().find(|table| table.name == by.table.name);
+        let known = known.filter(|known| known.has_same_destination(&by.table));
+        by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
+        by.table.state.keeps_rows |= is_restart && registry.skips_truncate();
+        let exists = known.is_some() && table_exists(&mut *committer.owner().control().await?, by.table.target_name()).await?;
+        let mut manager = TableManager::new(committer, registry);
+        let prepared = if exists {
+            // A table that leaves the job now still has its rows on the target.
+            let mut writers = manager.writers(&after, &by.table).await?;
+            if let (OtherWriters::None, Some(known)) = (writers, known) {
+                writers = manager.writers(&before.tables, known).await?;
+            }
+            by.table.state.was_shared |= matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown);
+            manager.prepare_resync(&after, known, &mut by.table, writers).await?
+        } else {
+            by.table.state = TableState::default();
+            manager.create_table(&after, &mut by.table, true, &mut present).await?
+        };
+        if prepared.is_new {
+            let owner = committer.owner();
+            let mut control = owner.control().await?;
+            shared_store::forget(&mut control, owner.meta(), owner.job(), owner.epoch(), by.table.target_name()).await?;
+        }
+        let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
+        copy.push(CopyRow {
+            since: by.since.clone(),
+            old_rows: prepared.old_rows,
+            lacks_indexes: prepared.lacks_indexes || defers_indexes,
+            ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
+        });
+    }
+    committer.execute(&strict_mode()).await?;
+    let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
+    let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
+    let mut targets = before.tables.iter().map(|table| table.target_name().clone()).counts();
+    targets.retain(|_, tables| *tables > 1);
+    let mut progress = change.progress_after(before, copy);
+    for table in &mut progress.tables {
+        table.state.was_shared |= targets.contains_key(table.target_name());
+    }
+    progress.seq = progress.seq.next();
+    let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
+    for table in &given_up {
+        let meta = committer.owner().meta().clone();
+        staging::detach(committer.session().await?.session(), &meta, table).await?;
+    }
+    TableManager::new(committer, registry).register_tables().await?;
+    drop_plain_indexes(&made, committer).await?;
+    info!(
+        copied = change.copied.len(),
+        leaving = change.leaving.len(),
+        "tables of the job changed"
+    );
+    Ok(seq)
+}
+
+/// Drops the constraints that `table`, one of `tables`, has lost in the skipped part of the log, unless it is shared with other source
+/// tables. A rename may have given their names, which are unique in a schema, to another table. A table without a `successor` loses all
+/// that the job created, so that it does not block changes to its parents.
+async fn drop_former_constraints(
+    table: &TableSchema,
+    successor: Option<&TableSchema>,
+    tables: &[TableSchema],
+    committer: &mut Committer,
+    registry: &mut TargetTables,
+) -> Result<(), Error> {
+    let server = committer.owner().flavor().server();
+    let names = |table: &TableSchema| -> BTreeSet<String> {
+        let definition = create::translated(&table.live_target_definition(), server);
+        let keys = definition.foreign_keys.into_iter().map(|key| key.name);
+        keys.chain(definition.checks.into_iter().map(|check| check.name)).collect()
+    };
+    let former = &names(table) - &successor.map(names).unwrap_or_default();
+    if former.is_empty() {
+        return Ok(());
+    }
+    let writers = TableManager::new(committer, registry).writers(tables, table).await?;
+    if !matches!(writers, OtherWriters::None | OtherWriters::TargetSite) {
+        return Ok(());
+    }
+    let table = table.live_target_definition();
+    registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
+    let mut session = committer.owner().connect_for_schema_change().await?;
+    let mut live = inspect::definition(&mut session, &table.name).await?.unwrap_or_default();
+    // After an online schema change, a key of the job may have another name on the target.
+    let is_own = |key: &_| table.definition.foreign_keys.iter().any(|own| own.is_equivalent(key));
+    live.foreign_keys
+        .retain(|key| former.contains(&key.name) || (successor.is_none() && is_own(key)));
+    live.checks.retain(|check| former.contains(&check.name));
+    info!(table = %table.name, constraints = ?former, "dropping constraints that the source table no longer has");
+    let releasing = staging::release_constraints(&mut session, &table, &live);
+    committer.with_heartbeats(releasing).await??;
+    committer.owner().close_session(session).await
+}
+
+/// Prepares tables for their copy by emptying them, recreating them or creating their staging tables, as needed. If `stop`
+/// interrupts this, the job's progress still records the remaining work.
+pub async fn clear_tables(committer: &mut Committer, registry: &mut TargetTables, stop: &CancellationToken) -> Result<(), Error> {
+    let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.needs_clearing();
+    let copy = committer.committed().get().copy.iter().enumerate();
+    let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
+    let mut cleared = Vec::new();
+    let mut alive = KeepAlive::new();
+    for (at, row) in &due {
+        alive.ping_if_due(committer).await?;
+        let table = committer.committed().on_target(&row.table)?;
+        let is_staged = committer.committed().named(&row.table)?.1.state.is_staged;
+        registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
+        let lacks_indexes = match row.old_rows {
+            _ if stop.is_cancelled() => break,
+            _ if is_staged => {
+                recreate(row, committer).await?;
+                false
+            }
+            ExistingRowsAction::Dropped => {
+                recreate(row, committer).await?;
+                !deferred_indexes(&table, row.rows_estimate).is_empty()
+            }
+            // An earlier job may have been purged before it built the indexes.
+            _ if empty(&table.name, committer, stop).await? => {
+                row.lacks_indexes || !deferred_indexes(&table, row.rows_estimate).is_empty()
+            }
+            _ => break,
+        };
+        let mut next = committer.committed().next();
+        next.copied.push((
+            *at,
+            CopyRow {
+                old_rows: ExistingRowsAction::None,
+                lacks_indexes,
+                ..row.clone()
+            },
+        ));
+        committer.commit_after_clearing(next).await?;
+        info!(table = %row.table, how = ?row.old_rows, "the target table is ready for the copy");
+        cleared.push(row);
+    }
+    if !cleared.is_empty() {
+        let changed = cleared
+            .iter()
+            .map(|row| Ok(committer.committed().named(&row.table)?.0))
+            .collect::<Result<Vec<_>, Error>>()?;
+        TableManager::new(committer, registry).refresh_tables(&changed).await?;
+        let remade = cleared.into_iter().filter(|row| row.old_rows == ExistingRowsAction::Dropped);
+        let remade: Vec<TableName> = remade.map(|row| row.table.clone()).collect();
+        drop_plain_indexes(&remade, committer).await?;
+    }
+    Ok(())
+}
+
+/// Creates the empty table or staging table that a copy fills.
+async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
+    let meta = committer.owner().meta().clone();
+    let table = committer.committed().named(&row.table)?.1.clone();
+    let parents = table.definition.parents();
+    let is_related = |other: &&TableSchema| parents.contains(&&other.name) || other.definition.parents().contains(&&table.name);
+    let present: Vec<TableSchema> = committer
+        .committed()
+        .get()
+        .tables
+        .iter()
+        .filter(is_related)
+        .map(|table| table.on_target().into_owned())
+        .collect();
+    let session = committer.session().await?.session();
+    ddl_session::relax_checks(session).await?;
+    let filled = table.on_target();
+    create::drop_table(session, &meta, &filled.name).await?;
+    foreign_keys::update_referenced_columns(session, &present, table.target_name(), &filled.name).await?;
+    if table.state.is_staged {
+        staging::create(session, &table, &present).await?;
+    } else {
+        create::create_table(session, &filled, &present).await?;
+    }
+    session.execute(strict_mode()).await.map(drop)
+}
+
+/// Empties a table. If another session is reading the table, the rows are deleted in batches. Each batch is committed together
+/// with the job's progress, except for the last batch, which the caller commits. Returns false if interrupted by `stop`.
+async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationToken) -> Result<bool, Error> {
+    let table = quote::table(name);
+    let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
+    let mut alive = KeepAlive::new();
+    let mut truncate_at = Instant::now();
+    while !stop.is_cancelled() {
+        alive.ping_if_due(committer).await?;
+        if Instant::now() >= truncate_at {
+            match truncate(&table, committer).await {
+                Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_INTERVAL,
+                outcome => return outcome.map(|()| true),
+            }
+        }
+        let next = committer.committed().next();
+        committer.write_origin_mark(&next).await?;
+        if committer.execute(&delete).await? < EMPTIED_ROWS {
+            return Ok(true);
+        }
+        committer.commit(&[], next, 0).await?;
+    }
+    Ok(false)
+}
+
+async fn truncate(quoted_table: &str, committer: &mut Committer) -> Result<(), Error> {
+    let session = committer.session().await?.session();
+    let sql = format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}");
+    session.execute(sql).await?;
+    let truncated = session.execute(format!("TRUNCATE TABLE {quoted_table}")).await;
+    let sql = format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_S}");
+    session.execute(sql).await?;
+    truncated.map(drop)
+}

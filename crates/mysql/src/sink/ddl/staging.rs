@@ -1,0 +1,134 @@
+//! Staging tables: a table whose key changes is filled next to the live one, and the two are swapped atomically.
+//!
+//! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
+//! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
+
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::constraint::CheckConstraint;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::reshape;
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::target_table::{retired_name, staging_name};
+use tracing::warn;
+
+use crate::error::Error;
+use crate::schema::inspect::{self, table_exists};
+use crate::session::Session;
+use crate::sink::ownership::meta::Meta;
+use crate::sink::tables::{create, ddl_session};
+
+/// Creates the staging table for `table`, which must not exist. `present` lists the job's tables on the target.
+pub(super) async fn create(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
+    let wanted = table.live_target_definition();
+    let staging = staging_name(&wanted.name);
+    let live = inspect::definition(session, &wanted.name).await?.unwrap_or_default();
+    release_constraints(session, &wanted, &live).await?;
+    create::create_table(session, &reshape::renamed(&wanted, &staging), present).await?;
+    for index in table.state.foreign_indexes.iter().filter_map(|name| live.index(name)) {
+        match ddl_session::alter(session, &staging, &format!("ADD {}", index.sql(live.server.family))).await {
+            Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal => {
+                warn!(table = %wanted.name, index = %index.name, %error, "an index of the target does not fit the new definition")
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+/// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because
+/// constraint names must be unique in a schema. It also prevents the stale table's foreign keys from blocking changes to their
+/// parent tables.
+pub(super) async fn release_constraints(
+    session: &mut Session,
+    wanted: &TableSchema,
+    live: &TableDefinition,
+) -> Result<(), Error> {
+    let server = session.flavor().server();
+    let needed = create::translated(wanted, server).checks;
+    // In MariaDB, the name of a check is unique only in its table.
+    let checks = live
+        .checks
+        .iter()
+        .filter(|check| !server.is_mariadb() && needed.iter().any(|own| own.name == check.name));
+    let checks = checks.map(|check| format!("DROP CHECK {}", quote::identifier(&check.name)));
+    let keys = live
+        .foreign_keys
+        .iter()
+        .map(|key| format!("DROP FOREIGN KEY {}", quote::identifier(&key.name)));
+    let drops: Vec<String> = keys.chain(checks).collect();
+    if drops.is_empty() {
+        return Ok(());
+    }
+    ddl_session::alter(session, &wanted.name, &drops.join(", ")).await
+}
+
+/// Replaces the live table with its complete staging table.
+pub async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+    let staging = staging_name(live);
+    let retired = retired_name(live);
+    if table_exists(session, &staging).await? {
+        let retire = if table_exists(session, live).await? {
+            format!("{} TO {}, ", quote::table(live), quote::table(&retired))
+        } else {
+            String::new()
+        };
+        let sql = format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live));
+        ddl_session::statement(session, &sql, &[live]).await?;
+    }
+    discard(session, meta, live, &retired).await
+}
+
+/// Drops the staging table of a table that leaves the job.
+pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+    discard(session, meta, live, &staging_name(live)).await
+}
+
+/// Drops the staging table of a table that leaves the job but stays on the target, and restores the live table's constraints.
+pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
+    let table = table.live_target_definition();
+    abandon(session, meta, &table.name).await?;
+    let Some(live) = inspect::definition(session, &table.name).await? else {
+        return Ok(());
+    };
+    let wanted = create::translated(&table, session.flavor().server());
+    let tables: Vec<&TableName> = wanted.references().chain([&table.name]).collect();
+    let clauses = wanted
+        .foreign_keys
+        .iter()
+        .map(|key| key.sql(""))
+        .chain(wanted.checks.iter().map(CheckConstraint::sql));
+    let missing = wanted
+        .constraint_names()
+        .zip(clauses)
+        .filter(|(name, _)| !live.constraint_names().any(|own| own == *name));
+    for (name, clause) in missing.collect::<Vec<_>>() {
+        let sql = format!("ALTER TABLE {} ADD {clause}", quote::table(&table.name));
+        match ddl_session::statement(session, &sql, &tables).await {
+            // The live table may have an older definition.
+            Err(error @ Error::Server { .. }) => {
+                warn!(table = %table.name, constraint = %name, %error, "a constraint cannot be restored")
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+/// Drops `other`, and redirects the foreign keys that referenced it to `live`. To do so, it atomically renames `live` to `other`
+/// and back. A table that is renamed takes over any dangling foreign keys that reference its new name, and those keys follow it
+/// through the second rename.
+async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &TableName) -> Result<(), Error> {
+    create::drop_table(session, meta, other).await?;
+    let sql = format!(
+        "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {} LIMIT 1",
+        quote::text(&other.schema),
+        quote::text(&other.table)
+    );
+    if !session.exists(sql).await? || !table_exists(session, live).await? {
+        return Ok(());
+    }
+    let sql = format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other));
+    ddl_session::statement(session, &sql, &[live]).await
+}

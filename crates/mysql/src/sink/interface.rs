@@ -1,0 +1,125 @@
+//! The [`Sink`] interface of a MySQL target.
+
+use std::convert::Infallible;
+
+use peer_flow::error::FlowError;
+use peer_flow::sink::meter::{SinkMeter, StallSource};
+use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
+use peer_replication::check::finding::Finding;
+use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
+use peer_replication::job::spec::JobSpec;
+use peer_replication::ownership::fence::AcquireRequest;
+use peer_replication::stream::progress::Progress;
+use tokio_util::sync::CancellationToken;
+
+use crate::session::Session;
+use crate::sink::applier::Applier;
+use crate::sink::ddl::pending_indexes::relax_unique_keys;
+use crate::sink::ownership::store::Ownership;
+use crate::sink::tables::doubtful_checks;
+use crate::sink::target::Target;
+use crate::sink::target_server::TargetSpec;
+use crate::sink::{lock_waits, preflight};
+
+impl Sink for Target {
+    type Spec = TargetSpec;
+    type Ownership = Ownership;
+
+    fn ownership(spec: &TargetSpec) -> Ownership {
+        spec.ownership()
+    }
+
+    async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+        let mut session = Session::connect(&spec.sink().endpoint).await?;
+        let findings = preflight::precheck_target(&mut session, job, spec.sink()).await;
+        session.close().await;
+        Ok(findings?)
+    }
+
+    async fn unreachable(spec: &TargetSpec, meter: &SinkMeter) -> FlowError {
+        spec.lost(|doubt| meter.set_cause(StallSource::TargetAddress, doubt))
+            .await
+            .into()
+    }
+
+    async fn diagnose(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
+        lock_waits::watch(spec, job, meter).await
+    }
+
+    async fn acquire(spec: &TargetSpec, request: AcquireRequest) -> Result<Self, FlowError> {
+        Ok(Self::acquire(spec, request).await?)
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.committer_ref().owner_ref().epoch()
+    }
+
+    fn server_id(&self) -> &str {
+        self.committer_ref().owner_ref().server_uuid()
+    }
+
+    fn progress(&self) -> &Progress {
+        self.committer_ref().committed().get()
+    }
+
+    fn conflicts(&self) -> u64 {
+        self.committer_ref().committed().conflicts().last
+    }
+
+    fn previous_crashes(&self) -> u32 {
+        self.committer_ref().owner_ref().previous_crashes()
+    }
+
+    async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
+        Ok(self.committer().owner().record_source(source).await?)
+    }
+
+    async fn apply(
+        &mut self,
+        job: &ApplyJob,
+        items: ItemReceiver,
+        report: &SinkReporter,
+        stop: &CancellationToken,
+    ) -> Result<StreamEnd, FlowError> {
+        let were_needed = self.tables().needs_full_images();
+        let ended = Applier::new(self, job, report).run(items, stop).await;
+        let blocked = self.conflict_state().stale().take_blocked();
+        self.conflict_state().forget_tables();
+        if let Some((id, keys)) = blocked {
+            self.large().abort().await?;
+            report.meter().set_large_transaction(None);
+            relax_unique_keys(id, &keys, self.committer()).await?;
+            return Ok(StreamEnd::SchemaChanged);
+        }
+        let error = ended.as_ref().err().and_then(FlowError::database_error);
+        if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
+            doubtful_checks::disable(self.committer().owner(), &check).await?;
+            report.meter().set_large_transaction(None);
+            return Ok(StreamEnd::SchemaChanged);
+        }
+        match ended {
+            Err(error) if self.tables().needs_full_images() && !were_needed => {
+                report.meter().set_large_transaction(None);
+                Ok(StreamEnd::FullImagesNeeded(error))
+            }
+            ended => ended,
+        }
+    }
+
+    /// Does the work that continues while the job has no source and nothing is in flight. Pending indexes are still built,
+    /// because users may need the target if the source is down.
+    async fn idle(&mut self, meter: &SinkMeter) -> Result<(), FlowError> {
+        if let Some(row) = self.build_pending_indexes().await? {
+            meter.copied(&row);
+        }
+        Ok(self.maintain(true).await?)
+    }
+
+    async fn release(self) -> Result<(), FlowError> {
+        Ok(self.release_fence().await?)
+    }
+
+    async fn close(self) {
+        self.disconnect().await;
+    }
+}

@@ -1,0 +1,70 @@
+//! The applier's periodic work: closing idle connections, sending heartbeats and checking for new triggers.
+//!
+//! `applier` runs it between items and while it waits.
+
+use std::time::Duration;
+
+use peer_flow::sink::meter::SinkMeter;
+use peer_flow::timer::next_aligned;
+use tokio::time::{Instant, sleep_until};
+
+use crate::error::Error;
+use crate::sink::target::Target;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A heartbeat is sent at the first poll after this long without a commit or a heartbeat, which is every 2 s for an idle job. Other
+/// peers may take over the job after 3 s.
+const QUIET_MAX: Duration = Duration::from_millis(1500);
+/// Interval between checks for newly created triggers (a guess). Each check is one query.
+const TRIGGERS_INTERVAL: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub struct Maintenance {
+    due_at: Instant,
+    triggers_at: Instant,
+    heartbeat_at: Instant,
+}
+
+impl Default for Maintenance {
+    fn default() -> Self {
+        let now = Instant::now();
+        Self {
+            due_at: next_aligned(POLL_INTERVAL),
+            triggers_at: now,
+            heartbeat_at: now,
+        }
+    }
+}
+
+impl Maintenance {
+    /// Waits until `run` is due. Cancel safe.
+    pub async fn due(&self) {
+        sleep_until(self.due_at).await;
+    }
+
+    pub fn is_due(&self) -> bool {
+        Instant::now() >= self.due_at
+    }
+
+    /// Records a commit. Like a heartbeat, a commit shows other peers that the owner is alive.
+    pub fn committed(&mut self) {
+        self.heartbeat_at = Instant::now();
+    }
+
+    /// Runs the maintenance that is due. `is_between` means that nothing is in flight and no transaction is open.
+    pub async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
+        let now = Instant::now();
+        self.due_at = next_aligned(POLL_INTERVAL);
+        meter.set_writer_limit(target.queue().writer_limit());
+        target.maintain(is_between).await?;
+        if is_between && now - self.triggers_at >= TRIGGERS_INTERVAL {
+            target.table_manager().check_triggers().await?;
+            self.triggers_at = now;
+        }
+        if now - self.heartbeat_at >= QUIET_MAX && meter.is_source_healthy() {
+            target.committer().owner().send_heartbeat();
+            self.heartbeat_at = now;
+        }
+        Ok(())
+    }
+}

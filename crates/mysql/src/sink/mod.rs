@@ -1,0 +1,27 @@
+//! The MySQL sink, which owns a job on a target and applies the job's changes there.
+//!
+//! Start reading at `applier`, which feeds `target`. The target consists of `committer` (fence, connection and progress),
+//! `table_manager`, `conflicts::resolver` and `writer` (serial and parallel transactions). The other modules build the data to be
+//! written: statements, row events, schema changes, indexes and conflict records.
+
+mod applier;
+mod committed_progress;
+mod committer;
+pub mod conflicts;
+pub mod ddl;
+mod interface;
+mod lock_waits;
+mod maintenance;
+mod owner;
+pub mod ownership;
+pub mod preflight;
+mod resync;
+pub mod rows;
+mod session_pool;
+mod table_manager;
+pub mod tables;
+pub mod target;
+mod target_reachability;
+pub mod target_server;
+mod target_tables;
+pub mod writer;

@@ -1,0 +1,257 @@
+//! The owner of a job on its target: the epoch that it holds, and the sessions that it has opened.
+//!
+//! `target` creates the owner, and all code that writes uses it. Every session that writes rows or definitions is opened here
+//! and registered before its first use, so that the next owner can kill it (docs/algorithms/fenced-commit.md). Control sessions are
+//! borrowed from a pool, and hold no lock when they are returned.
+
+use std::sync::Arc;
+
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
+use peer_replication::job::database::address;
+use peer_replication::ownership::fence::{AcquireRequest, FenceRow};
+use peer_replication::stream::origin::Origin;
+use peer_schema::quote;
+
+use crate::error::Error;
+use crate::flavor::Flavor;
+use crate::session::Session;
+use crate::sink::ownership::heartbeats::Tenure;
+use crate::sink::ownership::meta::{Meta, job_condition};
+use crate::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
+use crate::sink::ownership::{fence, fence_row, registered_session};
+use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::sink::rows::statement::CheckedStatement;
+use crate::sink::session_pool::PooledSession;
+use crate::sink::tables::ddl_session;
+use crate::sink::target_server::TargetSpec;
+
+/// The current owner of a job, until another owner takes the fence.
+#[derive(Debug)]
+pub struct Owner {
+    target: TargetSpec,
+    tenure: Arc<Tenure>,
+    server_uuid: String,
+    flavor: Flavor,
+    meta: Meta,
+    job: JobId,
+    epoch: Epoch,
+    previous_crashes: u32,
+    /// The origin that the sessions attach to their DDL statements. It is the local origin if the job has no loop guard.
+    origin: Origin,
+}
+
+impl Owner {
+    /// Takes the fence with a new epoch and kills the sessions of all older owners.
+    pub async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
+        let meta = Meta::new(&target.sink().meta_schema);
+        let mut control = target.pool().borrow().await?;
+        meta.ensure(&mut control).await?;
+        let epoch = fence::acquire(&mut control, &meta, request).await?;
+        let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
+        let server_uuid = control.server_uuid().to_owned();
+        Ok(Self {
+            target: target.clone(),
+            tenure: (target.heartbeats()).register(request.job.clone(), epoch, server_uuid.clone()),
+            server_uuid,
+            flavor: control.flavor(),
+            meta,
+            job: request.job.clone(),
+            epoch,
+            previous_crashes,
+            origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
+        })
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Returns how many consecutive previous owners died right after taking the job.
+    pub fn previous_crashes(&self) -> u32 {
+        self.previous_crashes
+    }
+
+    pub fn job(&self) -> &JobId {
+        &self.job
+    }
+
+    pub fn meta(&self) -> &Meta {
+        &self.meta
+    }
+
+    pub fn server_uuid(&self) -> &str {
+        &self.server_uuid
+    }
+
+    pub fn flavor(&self) -> Flavor {
+        self.flavor
+    }
+
+    /// Returns `host:port`, for errors.
+    pub fn address(&self) -> String {
+        address(&self.target.sink().endpoint)
+    }
+
+    /// Returns an `Error::Unexpected` about the target.
+    pub fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
+        Error::Unexpected {
+            address: self.address(),
+            found: found.into(),
+            expected: expected.into(),
+        }
+    }
+
+    /// Sets the source server. If the job has a loop guard, sessions opened after this call mark their DDL as originating from
+    /// that server.
+    pub fn set_source(&mut self, server_uuid: &str) {
+        if self.has_loop_guard() {
+            self.origin = Origin::default().through(server_uuid).signed(self.origin.key());
+        }
+    }
+
+    /// Returns whether writes must be marked with their origin.
+    pub fn has_loop_guard(&self) -> bool {
+        self.target.sink().has_loop_guard
+    }
+
+    /// Returns the origin with which this owner's sessions mark their DDL.
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// Borrows a session for queries and for the meta tables.
+    pub async fn control(&self) -> Result<PooledSession, Error> {
+        let control = self.target.pool().borrow().await?;
+        self.require_same_server(&control)?;
+        Ok(control)
+    }
+
+    /// Two connections to the same address may reach different servers.
+    fn require_same_server(&self, session: &Session) -> Result<(), Error> {
+        if session.server_uuid() == self.server_uuid {
+            return Ok(());
+        }
+        let reason = "two connections reached different servers, so a switchover is in progress";
+        Err(Error::lost(session.address(), reason))
+    }
+
+    pub async fn connect(&mut self) -> Result<ApplySession, Error> {
+        let mut session = ApplySession::connect(&self.target.sink().endpoint).await?;
+        session.session().set_origin(self.origin.clone());
+        self.register(session.session()).await?;
+        Ok(session)
+    }
+
+    pub async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
+        let mut session = Session::connect_for_rows(&self.target.sink().endpoint).await?;
+        session.set_origin(self.origin.clone());
+        self.register(&mut session).await?;
+        ddl_session::prepare(&mut session).await?;
+        Ok(session)
+    }
+
+    /// Opens the session that applies a schema change from the source. A job has only one such session, so any left by an earlier
+    /// owner is killed.
+    pub async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
+        let mut session = self.connect_for_ddl().await?;
+        ddl_session::lock(&mut session, &mut *self.control().await?, &self.meta, &self.job).await?;
+        match self.fence().await?.map(|row| row.epoch) {
+            Some(found) if found == self.epoch => Ok(session),
+            found => Err(Error::FenceLost { held: self.epoch, found }),
+        }
+    }
+
+    /// Closes a registered session, and removes it from the list of those that the next owner kills.
+    pub async fn close_session(&mut self, session: Session) -> Result<(), Error> {
+        let conn_id = session.connection_id();
+        session.close().await;
+        self.forget(conn_id).await
+    }
+
+    /// Unregisters a closed connection.
+    pub async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
+        registered_session::unregister(&mut *self.control().await?, &self.meta, &self.job, self.epoch, conn_id).await
+    }
+
+    async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
+        self.require_same_server(session)?;
+        registered_session::register(&mut *self.control().await?, &self.meta, &self.job, self.epoch, session).await
+    }
+
+    /// Kills a connection whose statement would otherwise keep running.
+    pub async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
+        registered_session::kill(&mut *self.control().await?, conn_id.into()).await
+    }
+
+    /// Returns the statement that advances the job's progress, or fails if a newer owner exists. It is sent just before COMMIT.
+    pub fn progress_statement(&self, commit: &ProgressCommit) -> String {
+        progress_statement(&self.meta, &self.job, self.epoch, commit)
+    }
+
+    /// Returns the cause of a failed transaction, which has already been rolled back.
+    pub async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
+        match failure {
+            GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => match self.rejection_cause().await {
+                Ok(lost) | Err(lost) => lost,
+            },
+            GroupFailure::Commit(error) | GroupFailure::Other(error) => error,
+            GroupFailure::Statement {
+                at, error: Some(error), ..
+            } => match statements.get(at) {
+                Some(statement) => error.with_table(&statement.table.schema.name),
+                None => error,
+            },
+            GroupFailure::Statement { at, found, .. } => {
+                let operation = statements.get(at).map_or("a statement", |statement| statement.operation);
+                let expected = statements.get(at).map_or(0, |statement| statement.expected);
+                let found = found.map_or_else(|| "an unexpected number of".to_owned(), |found| found.to_string());
+                self.unexpected(format!("{found} rows affected by {operation}"), format!("{expected} rows"))
+            }
+        }
+    }
+
+    async fn rejection_cause(&self) -> Result<Error, Error> {
+        fence_row::rejection_cause(&mut *self.control().await?, &self.meta, &self.job, self.epoch).await
+    }
+
+    /// Records the peer that is about to run the source task, and returns the new source epoch, which identifies that task.
+    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
+        let before = self.fence().await?.map(|row| row.src_epoch).unwrap_or_default();
+        let next = SourceEpoch(before.0 + 1);
+        let sql = format!(
+            "UPDATE {} SET source_epoch = {next}, source_peer_id = {} WHERE {} AND epoch = {}",
+            self.meta.table("fence"),
+            quote::text(&source.0),
+            job_condition(&self.job),
+            self.epoch
+        );
+        if self.control().await?.execute(sql).await? == 1 {
+            return Ok(next);
+        }
+        Err(self.rejection_cause().await?)
+    }
+
+    pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
+        fence_row::read(&mut *self.control().await?, &self.meta, &self.job).await
+    }
+
+    /// Has a heartbeat sent, which shows other peers that this owner is alive while it has nothing to commit.
+    pub fn send_heartbeat(&self) {
+        self.target.heartbeats().request(&self.tenure);
+    }
+
+    /// Fails if the target was last seen with another owner, or without a commit of this owner. `seq` is its latest commit.
+    pub fn check_tenure(&self, seq: Seq) -> Result<(), Error> {
+        self.tenure.committed(seq);
+        self.tenure.check()
+    }
+
+    /// Releases the job, so that the next owner can take over without delay. `ending` is a session that has just been killed, if
+    /// any. It stays registered, so that the next owner waits for it to end.
+    pub async fn release(self, ending: Option<u32>) -> Result<(), Error> {
+        self.target.heartbeats().withdraw(&self.tenure).await;
+        fence::release(&mut *self.control().await?, &self.meta, &self.job, self.epoch, ending).await?;
+        Ok(())
+    }
+}

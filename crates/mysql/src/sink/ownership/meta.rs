@@ -1,0 +1,349 @@
+//! The meta schema that peer keeps in every target: its tables and its version check (docs/algorithms/fenced-commit.md).
+//!
+//! The comment of the table `fence` identifies a meta schema and carries its version. Such a schema is never replicated, whatever
+//! its name. All tables are InnoDB, because they must commit and roll back together with the replicated rows.
+
+use itertools::Itertools;
+use peer_replication::ids::JobId;
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_schema::quote;
+
+use crate::error::Error;
+use crate::meta_schema::{self, FENCE_COMMENT};
+use crate::session::Session;
+
+/// The first columns of every table. `config` accepts only ASCII job names.
+const JOB: &str = "job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL, incarnation BIGINT UNSIGNED NOT NULL";
+const NAME: &str = "VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const WORD: &str = "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const SENTENCE: &str = "VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const KEYWORD: &str = "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL";
+const NUMBER: &str = "BIGINT UNSIGNED NOT NULL";
+const COUNTER: &str = "BIGINT UNSIGNED NOT NULL DEFAULT 0";
+const TIME: &str = "TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";
+const ASCII: &str = "MEDIUMTEXT CHARACTER SET ascii NOT NULL";
+const TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL";
+const NULLABLE_TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4";
+
+/// The comment of `fence` in the previous version, which is upgraded when a job starts.
+const VERSION_1: &str = "peer-meta version 1";
+
+/// The sentinel row in `progress`. It makes a commit fail if the job's progress row is missing. A commit is an upsert that
+/// normally updates the job's row. Without that row, the upsert collides with the sentinel on the unique column `sentinel_key`,
+/// and then fails the epoch check. That column is NULL in all other rows.
+const SENTINEL_ROW: &str = "(job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
+    source_commit_us) VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
+
+struct MetaTable {
+    name: &'static str,
+    comment: &'static str,
+    /// The names and types of the columns after `JOB`.
+    columns: &'static [(&'static str, &'static str)],
+    key: &'static str,
+}
+
+/// The meta tables, in the order in which they are created and purged. `fence` comes last. `source::binlog::origin_mark` decodes
+/// `progress` by the position and type of its columns.
+const TABLES: [MetaTable; 12] = [
+    MetaTable {
+        name: "progress",
+        comment: "The source position that each job has committed",
+        columns: &[
+            ("sentinel_key", "TINYINT UNSIGNED UNIQUE"),
+            ("commit_seq", NUMBER),
+            ("epoch", NUMBER),
+            ("gtid_set", ASCII),
+            ("source_uuid", WORD),
+            ("binlog_file", WORD),
+            ("binlog_pos", NUMBER),
+            ("origin", "VARCHAR(1024) CHARACTER SET ascii NOT NULL"),
+            ("source_commit_us", NUMBER),
+            ("updated_at", TIME),
+            ("fingerprint", "VARCHAR(512) CHARACTER SET ascii NOT NULL DEFAULT ''"),
+        ],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "session",
+        comment: "The connections of each owner, which the next owner kills",
+        columns: &[
+            ("epoch", NUMBER),
+            ("connection_id", NUMBER),
+            ("lock_name", NAME),
+            ("connected_at", TIME),
+        ],
+        key: "job, incarnation, epoch, lock_name",
+    },
+    MetaTable {
+        name: "copy",
+        comment: "The progress of the initial copy of each table",
+        columns: &[
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("state", KEYWORD),
+            ("existing_rows", KEYWORD),
+            ("start_gtid_set", ASCII),
+            ("last_key", ASCII),
+            ("rows_copied", NUMBER),
+            ("rows_estimate", "BIGINT UNSIGNED"),
+            ("ordinal", "INT UNSIGNED NOT NULL"),
+            ("rows_written", COUNTER),
+            ("rows_deleted", COUNTER),
+            ("rows_left", COUNTER),
+        ],
+        key: "job, incarnation, schema_name, table_name",
+    },
+    MetaTable {
+        name: "table_definition",
+        comment: "The definitions of the source tables at the committed position",
+        columns: &[
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("commit_seq", NUMBER),
+            ("definition", TEXT),
+            ("ordinal", "INT UNSIGNED NOT NULL"),
+        ],
+        key: "job, incarnation, schema_name, table_name, commit_seq",
+    },
+    MetaTable {
+        name: "ddl_journal",
+        comment: "The last schema change of each job",
+        columns: &[
+            ("commit_seq", NUMBER),
+            ("gtid", WORD),
+            ("statement", TEXT),
+            ("state", "ENUM('intent','done') NOT NULL"),
+            ("before_hash", NAME),
+            ("after_hash", NAME),
+        ],
+        key: "job, incarnation, commit_seq",
+    },
+    MetaTable {
+        name: "conflict",
+        comment: "Conflicting rows and skipped transactions",
+        columns: &[
+            ("commit_seq", NUMBER),
+            ("number", "INT UNSIGNED NOT NULL"),
+            ("recorded_at", TIME),
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("kind", KEYWORD),
+            ("row_key", SENTENCE),
+            ("source_change", TEXT),
+            ("target_rows", TEXT),
+            ("gtid", "VARCHAR(255) CHARACTER SET ascii COLLATE ascii_bin NOT NULL"),
+            ("binlog_file", WORD),
+            ("binlog_pos", NUMBER),
+            ("decision", KEYWORD),
+            ("author", WORD),
+            ("reason", SENTENCE),
+        ],
+        key: "job, incarnation, commit_seq, number",
+    },
+    MetaTable {
+        name: "verification",
+        comment: "The last reports of peer verify",
+        columns: &[("requested_report", NULLABLE_TEXT), ("continuous_report", NULLABLE_TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "scope",
+        comment: "The tables, columns and filters that each job replicates",
+        columns: &[("definition", TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "catalog",
+        comment: "Schema defaults and ghost tables of the source at the committed position",
+        columns: &[("definition", TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "acknowledged",
+        comment: "Transactions of this server that the other site of a two-way pair has applied",
+        columns: &[("gtid_set", ASCII)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "heartbeat",
+        comment: "The last heartbeat of an idle owner",
+        columns: &[("epoch", NUMBER), ("sent_at", TIME)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "fence",
+        comment: FENCE_COMMENT,
+        columns: &[
+            ("cluster_id", NAME),
+            ("job_instance_id", NAME),
+            ("epoch", NUMBER),
+            ("owner_id", WORD),
+            ("owner_name", WORD),
+            ("owner_generation", NUMBER),
+            ("source_epoch", NUMBER),
+            ("source_peer_id", WORD),
+            ("acquired_at", TIME),
+            ("consecutive_crashes", "INT UNSIGNED NOT NULL DEFAULT 0"),
+        ],
+        key: "job, incarnation",
+    },
+];
+
+/// Names the tables of one meta schema.
+#[derive(Clone, Debug)]
+pub struct Meta {
+    schema: String,
+}
+
+impl Meta {
+    pub fn new(schema: impl Into<String>) -> Self {
+        Self { schema: schema.into() }
+    }
+
+    /// `` `schema`.`table` ``.
+    pub fn table(&self, table: &str) -> String {
+        quote::qualified(&self.schema, table)
+    }
+
+    /// Returns `TABLE WHERE CONDITION`, which follows `FROM` to select a job's rows in a meta table.
+    pub fn job_rows(&self, table: &str, job: &JobId) -> String {
+        format!("{} WHERE {}", self.table(table), job_condition(job))
+    }
+
+    /// The schema's name, unquoted.
+    pub fn schema(&self) -> &str {
+        &self.schema
+    }
+
+    /// Returns whether the meta schema exists.
+    ///
+    /// # Errors
+    /// `Unsuitable` if the schema's `fence` table belongs to an application or to another version of the meta schema.
+    pub async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
+        Ok(self.version(session).await?.is_some())
+    }
+
+    /// Returns the comment of the table `fence`; `None` if there is no such table.
+    async fn version(&self, session: &mut Session) -> Result<Option<String>, Error> {
+        let sql = format!(
+            "SELECT table_comment FROM information_schema.tables WHERE table_schema = {} AND table_name = 'fence'",
+            quote::text(&self.schema)
+        );
+        let comment: Option<String> = session.first(sql).await?;
+        match comment {
+            None => Ok(None),
+            Some(comment) if comment == FENCE_COMMENT || comment == VERSION_1 => Ok(Some(comment)),
+            Some(comment) => Err(Error::Unsuitable {
+                object: format!("schema {} on the target", self.schema),
+                found: format!("a table `fence` with the comment `{comment}`").into(),
+                expected: format!("the comment `{FENCE_COMMENT}`, or no table named `fence`"),
+                fix: "set meta_schema under [sink] to a schema that only peer uses. If another version of peer created this \
+                    schema, run that version"
+                    .into(),
+            }),
+        }
+    }
+
+    /// Returns the target schemas that the job must not write to, including the meta schemas of other jobs.
+    pub async fn protected(&self, session: &mut Session) -> Result<ProtectedSchemas, Error> {
+        let found = meta_schema::own_schemas(session).await?;
+        Ok(ProtectedSchemas::for_job(&self.schema)
+            .with(found)
+            .limited_to(session.allowed_schemas().clone()))
+    }
+
+    /// Creates the schema if it is missing. The CREATE privilege is not needed if the schema already exists.
+    pub async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
+        match self.version(session).await?.as_deref() {
+            None => self.create(session).await,
+            Some(VERSION_1) => self.upgrade(session).await,
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Adds the columns that version 1 lacks. Several jobs may do this at once.
+    async fn upgrade(&self, session: &mut Session) -> Result<(), Error> {
+        const DUPLICATE_COLUMN: u16 = 1060;
+        let columns = format!("rows_written {COUNTER}, rows_deleted {COUNTER}, rows_left {COUNTER}");
+        match session
+            .execute(format!("ALTER TABLE {} ADD ({columns})", self.table("copy")))
+            .await
+        {
+            Err(error) if error.server_code() == Some(DUPLICATE_COLUMN) => {}
+            outcome => drop(outcome?),
+        }
+        let sql = format!("ALTER TABLE {} COMMENT = {}", self.table("fence"), quote::text(FENCE_COMMENT));
+        session.execute(sql).await.map(drop)
+    }
+
+    pub(super) fn purge_statement(&self, job: &JobId) -> String {
+        let deletes = TABLES.map(|table| format!("DELETE FROM {}", self.job_rows(table.name, job)));
+        deletes.join("; ")
+    }
+
+    /// Creates the schema and its tables. `fence` is created last because it marks the schema as complete. If creation is
+    /// interrupted, the next owner therefore finishes it.
+    async fn create(&self, session: &mut Session) -> Result<(), Error> {
+        let sql = format!(
+            "SELECT schema_name FROM information_schema.schemata WHERE schema_name = {}",
+            quote::text(&self.schema)
+        );
+        let exists: Option<String> = session.first(sql).await?;
+        if exists.is_none() {
+            let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&self.schema));
+            session.execute(sql).await?;
+        }
+        for sql in self.create_statements() {
+            session.execute(sql).await?;
+        }
+        Ok(())
+    }
+
+    fn create_statements(&self) -> Vec<String> {
+        let mut statements = Vec::new();
+        for table in TABLES {
+            let name = self.table(table.name);
+            let key = table.key;
+            let comment = table.comment;
+            let columns = table.columns.iter().map(|(name, kind)| format!("{name} {kind}")).join(", ");
+            statements.push(format!(
+                "CREATE TABLE IF NOT EXISTS {name} ({JOB}, {columns}, PRIMARY KEY ({key})) ENGINE=InnoDB COMMENT='{comment}'"
+            ));
+            if table.name == "progress" {
+                statements.push(format!("INSERT IGNORE INTO {name} {SENTINEL_ROW}"));
+            }
+        }
+        statements
+    }
+}
+
+/// Returns the SQL condition `job = … AND incarnation = …`.
+pub fn job_condition(job: &JobId) -> String {
+    format!("job = {} AND incarnation = {}", quote::text(&job.name.0), job.incarnation)
+}
+
+/// Returns the job's name and incarnation as SQL, which are the first two values of every row.
+pub fn job_values(job: &JobId) -> String {
+    format!("{}, {}", quote::text(&job.name.0), job.incarnation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Any change to this definition requires a new version in `FENCE_COMMENT` (docs/reference/stability.md).
+    #[test]
+    fn meta_schema_matches_golden_file() {
+        let golden = include_str!("../../../../../tests/golden/v2/peer_meta.sql").lines();
+        let on_demand = ["`cutover`", "`dropped_trigger`", "`shared_table`"];
+        let is_created_on_demand = |line: &str| on_demand.iter().any(|name| line.contains(name));
+        let expected = golden.filter(|line| !is_created_on_demand(line));
+        let expected: Vec<_> = expected.map(|line| line.trim_end_matches(';')).collect();
+        assert_eq!(Meta::new("peer_meta").create_statements(), expected);
+    }
+
+    #[test]
+    fn readers_recognize_every_table_of_the_meta_schema() {
+        assert!(TABLES.iter().all(|table| meta_schema::is_own_table(table.name)));
+    }
+}

@@ -1,0 +1,150 @@
+//! Checks the target server: whether it is writable, who else writes to it, and what a crash would lose.
+
+use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_schema::quote;
+
+use crate::activity;
+use crate::error::Error;
+use crate::grants::Grants;
+use crate::preflight::access::{grant, inconclusive};
+use crate::preflight::settings::{self, global, global_number};
+use crate::preflight::source_tables::list;
+use crate::session::Session;
+
+pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
+    let sql = format!(
+        "SELECT @@GLOBAL.read_only, {}",
+        session.flavor().global_or_off("super_read_only")
+    );
+    let flags = session.first::<(bool, bool)>(sql).await?;
+    let check = Check::new(ErrorCode::TargetReadOnly, "target");
+    let (found, fix) = match flags {
+        Some((false, false)) => return Ok(check.ok("writable")),
+        Some((_, true)) => ("super_read_only = ON", session.flavor().advice("super_read_only", "OFF")),
+        _ if grants.has_or_super("CONNECTION_ADMIN") => {
+            return Ok(check.ok("read-only, but not for this account"));
+        }
+        _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
+    };
+    let fix = format!(
+        "{}; -- or point the endpoint at the writable server",
+        fix.trim_end_matches(';')
+    );
+    Ok(check.fail(found, "a server that this account may write to", fix))
+}
+
+/// Checks that commits survive a server crash. Otherwise a job's progress may fall behind what it has confirmed to the source.
+pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    for name in ["innodb_flush_log_at_trx_commit", "sync_binlog"] {
+        let found = global_number(session, name).await?.unwrap_or(1);
+        let object = format!("{name} on the target");
+        let check = Check::new(ErrorCode::TargetDurability, &object);
+        findings.push(if found == 1 {
+            check.ok("1")
+        } else {
+            check.warn(
+                found.to_string(),
+                "1: otherwise a server crash may lose committed transactions",
+                session.flavor().advice(name, 1),
+            )
+        });
+    }
+    Ok(findings)
+}
+
+/// Checks whether the target is a replica, which would apply changes from its own primary concurrently with the job.
+pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
+    let check = Check::new(ErrorCode::TargetIsReplica, "replication on the target");
+    // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
+    // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
+    let processes = match activity::all_processes(session).await {
+        Err(Error::Unsuitable {
+            found, expected, fix, ..
+        }) => {
+            return Ok(check.warn(found, expected, fix));
+        }
+        result => result?,
+    };
+    let threads = processes
+        .iter()
+        .filter(|process| process.user == "system user" && process.command != "Daemon")
+        .count();
+    if threads > 0 {
+        return Ok(check.warn(
+            format!("the target replicates from another server, with {threads} threads"),
+            "one writer per table, because rows from replication and from the job may conflict",
+            "STOP REPLICA; -- or point the endpoint at this replica's source (see SHOW REPLICA STATUS)",
+        ));
+    }
+    if !grants.has_global("PROCESS") {
+        let hidden = "replication threads, which may write to the same tables as the job";
+        return Ok(inconclusive(check, Severity::Warn, hidden, grant("PROCESS", "*.*", grants)).into_advice());
+    }
+    Ok(check.ok("not running"))
+}
+
+/// Checks the target's binlog settings. The target's replicas and any jobs that read from the target depend on that binlog.
+pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
+    let flavor = session.flavor();
+    let fixes = [
+        ("log_bin", settings::enable_binlog(flavor)),
+        ("gtid_mode", settings::enable_gtids(flavor)),
+    ];
+    for (name, fix) in fixes.into_iter().filter(|(name, _)| flavor.has_variable(name)) {
+        let found = global(session, name).await?.unwrap_or_default();
+        let object = format!("{name} on the target");
+        let check = Check::new(ErrorCode::TargetBinlog, &object);
+        findings.push(if found == "ON" {
+            check.ok(found)
+        } else {
+            let expected = match name {
+                "log_bin" => "ON: otherwise nothing can replicate from the target, including the old source after a switch",
+                _ => "ON: otherwise a job that reads the target, such as a failback job, cannot follow a failover",
+            };
+            check.warn(found, expected, fix).into_advice()
+        });
+    }
+    Ok(findings)
+}
+
+/// Checks for scheduled events in the target's schemas, which would write concurrently with the job.
+pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants: &Grants) -> Result<Vec<Finding>, Error> {
+    let check = Check::new(ErrorCode::TargetEvents, "events on the target");
+    if schemas.is_empty() {
+        return Ok(Vec::new());
+    }
+    let quoted: Vec<String> = schemas.iter().map(|schema| quote::text(schema)).collect();
+    let sql = format!(
+        "SELECT EVENT_SCHEMA, EVENT_NAME FROM information_schema.EVENTS WHERE STATUS = 'ENABLED' AND EVENT_SCHEMA IN ({})",
+        quoted.join(", ")
+    );
+    let events = session.rows::<(String, String)>(sql).await?;
+    if events.is_empty() {
+        let hidden: Vec<&&str> = schemas.iter().filter(|schema| !grants.has("EVENT", schema)).collect();
+        let fixes = hidden.iter().map(|schema| grant("EVENT", &grants.scope(schema), grants));
+        return Ok(vec![if hidden.is_empty() {
+            check.ok("none is enabled")
+        } else {
+            let fix = fixes.collect::<Vec<_>>().join("; ");
+            inconclusive(
+                check,
+                Severity::Warn,
+                "events, which may write concurrently with the job",
+                fix,
+            )
+        }]);
+    }
+    let scheduler = global(session, "event_scheduler").await?.unwrap_or_default();
+    let names: Vec<String> = events.iter().map(|(schema, name)| format!("{schema}.{name}")).collect();
+    let found = format!("{} enabled, event_scheduler = {scheduler}", list(&names));
+    let fix: Vec<String> = events
+        .iter()
+        .map(|(schema, name)| format!("ALTER EVENT {} DISABLE", quote::qualified(schema, name)))
+        .collect();
+    let expected = "no enabled events, because the same events run on the source, and the replicated rows would conflict with \
+        the rows that the target's events write";
+    Ok(vec![check.warn(found, expected, fix.join("; "))])
+}

@@ -1,0 +1,504 @@
+//! Runs one group as one transaction: executes its statements, checks their row counts, updates the job's progress and commits.
+//!
+//! Used by `writer` and `commit_queue`, which decide what a failure means. A small group is sent as one packet. In that packet, a
+//! guard statement follows each row statement and fails if the row count is wrong, so that the COMMIT does not run. A larger
+//! group is sent in several packets, and this module checks the row counts before it sends the progress update. After a failure
+//! the transaction is rolled back, unless the connection is gone.
+
+use std::time::Duration;
+
+use itertools::Itertools;
+use peer_replication::job::database::DatabaseSpec;
+use peer_schema::sql::name::TableName;
+
+use crate::error::Error;
+use crate::flavor::FAILING_EXPRESSION;
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::session_settings::SessionPurpose;
+use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
+use crate::sink::rows::load_data;
+use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
+use crate::sink::rows::row_events::{format_description, is_row_event};
+use crate::sink::rows::spill::spill;
+use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
+
+/// Target packet size in bytes. At this size, a round trip is negligible compared to the server's work. Measured throughput is
+/// flat between 0.3 and 1.5 MB.
+const PACKET_BYTES: usize = 1 << 20;
+/// Maximum statements per packet. All statements in a packet share one timeout, and each statement on a keyless table scans the
+/// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
+const PACKET_STATEMENTS_MAX: usize = 16;
+/// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
+const EMPTY_ROWS: u64 = 50_000;
+/// Restores the settings after a `CHANGES_SETTINGS` statement, in case a failure skipped the statement that normally restores
+/// them.
+const RESTORE_SETTINGS: &str = "SET SESSION time_zone = '+00:00', foreign_key_checks = 0";
+
+/// Settings to apply after a format description event. That event leaves the session without a GTID for its next transaction, so
+/// `gtid_next` must be reset. The settings also make a duplicate row in a row event an error.
+const GTID_AND_STRICT: [&str; 3] = [
+    "gtid_next = 'AUTOMATIC'",
+    "rbr_exec_mode = 'STRICT'",
+    "foreign_key_checks = 0",
+];
+
+/// Query for the errors that the server's replication appliers skip. Older servers use the name `slave_skip_errors`.
+/// MariaDB's execution mode is checked too, because it cannot be set per session.
+const SKIPPED_ERRORS: &str =
+    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('replica_skip_errors', 'slave_skip_errors' /*M! , 'slave_exec_mode' */)";
+
+#[derive(Debug)]
+pub struct ApplySession {
+    session: Session,
+    packet_bytes_max: usize,
+    /// Whether the server accepts row events on this session; `None` if not yet tested.
+    accepts_row_events: Option<bool>,
+    /// Whether the server accepts LOAD DATA LOCAL on this session; `None` if not yet tested.
+    accepts_load_data: Option<bool>,
+}
+
+/// Why a group was not committed; it was rolled back unless the connection is gone.
+#[derive(Debug)]
+pub enum GroupFailure {
+    /// The progress statement failed because of a newer epoch, an unexpected commit number or a lock wait.
+    Commit(Error),
+    /// A row statement failed, or its count is wrong (`error` is None).
+    Statement {
+        at: usize,
+        error: Option<Error>,
+        /// The affected rows, if the client checked the count.
+        found: Option<u64>,
+    },
+    Other(Error),
+}
+
+impl From<Error> for GroupFailure {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl GroupFailure {
+    /// A failure that requests a row-by-row replay of the group. It is represented as a wrong row count, which has the same
+    /// effect.
+    pub const NEEDS_REPLAY: Self = Self::Statement {
+        at: 0,
+        error: None,
+        found: None,
+    };
+
+    /// Returns the underlying error; `None` for a wrong count.
+    pub fn error(&self) -> Option<&Error> {
+        match self {
+            Self::Commit(error) | Self::Other(error) => Some(error),
+            Self::Statement { error, .. } => error.as_ref(),
+        }
+    }
+}
+
+/// Returns whether a statement must be sent in its own packet. This applies to row events, to statements whose warnings are checked,
+/// and to statements that affect an unknown number of rows, because those may take as long as all other statements together.
+fn needs_own_packet(statement: &CheckedStatement) -> bool {
+    is_row_event(statement) || statement.empty_enums > 0 || (statement.expected == ANY_COUNT && statement.key.is_none())
+}
+
+/// Returns the tables that the statements write with row events, each once.
+pub fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator<Item = &TableName> {
+    let events = statements.iter().filter(|statement| is_row_event(statement));
+    events.map(|statement| &statement.table.schema.name).unique()
+}
+
+/// The purpose of a statement in a packet.
+#[derive(Clone, Copy)]
+enum Role {
+    Frame,
+    Row(usize),
+    Guard(usize),
+    Progress,
+}
+
+impl ApplySession {
+    pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
+        let mut session = Session::connect_for_rows(spec).await?;
+        session.configure(SessionPurpose::WriteRows).await?;
+        session.keep_alive();
+        let limit: Option<u64> = session.first("SELECT @@max_allowed_packet").await?;
+        let packet_bytes_max = limit.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(PACKET_BYTES);
+        Ok(Self {
+            session,
+            packet_bytes_max,
+            accepts_row_events: None,
+            accepts_load_data: None,
+        })
+    }
+
+    pub fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    pub fn into_session(self) -> Session {
+        self.session
+    }
+
+    pub fn idle_time(&self) -> Duration {
+        self.session.idle_time()
+    }
+
+    pub async fn close(self) {
+        self.session.close().await;
+    }
+
+    /// Returns whether the server accepts row events on this session. The account needs `REPLICATION_APPLIER`, and the server
+    /// must not be configured to skip replication errors. Call it between two transactions.
+    pub async fn accepts_row_events(&mut self) -> Result<bool, Error> {
+        if let Some(known) = self.accepts_row_events {
+            return Ok(known);
+        }
+        // If the server skips an error, it silently abandons the event, and the event's remaining rows would be lost.
+        let skipped: Vec<(String, String)> = self.session.rows(SKIPPED_ERRORS).await?;
+        if skipped
+            .iter()
+            .any(|(_, errors)| !matches!(errors.as_str(), "OFF" | "STRICT" | ""))
+        {
+            self.accepts_row_events = Some(false);
+            return Ok(false);
+        }
+        // The following settings cannot be changed inside a transaction, and the query above began one.
+        self.rollback().await?;
+        // Test the settings before sending any event. An account that may not change them would be unable to reset the session
+        // after an event.
+        let mut is_taken = true;
+        let reset = self.session.flavor().session_settings(&GTID_AND_STRICT);
+        for sql in [&reset, &format_description()] {
+            is_taken = is_taken
+                && match self.session.execute(sql).await {
+                    Err(error) if error.is_connection_gone() => return Err(error),
+                    outcome => outcome.is_ok(),
+                };
+        }
+        if is_taken {
+            self.session.execute(reset).await?;
+        }
+        self.accepts_row_events = Some(is_taken);
+        Ok(is_taken)
+    }
+
+    pub async fn accepts_load_data(&mut self) -> Result<bool, Error> {
+        if let Some(known) = self.accepts_load_data {
+            return Ok(known);
+        }
+        let is_taken = load_data::is_allowed(&mut self.session).await?;
+        self.accepts_load_data = Some(is_taken);
+        Ok(is_taken)
+    }
+
+    pub fn limits(&self) -> StatementLimits {
+        StatementLimits {
+            rows: STATEMENT_ROWS_MAX,
+            bytes: PACKET_BYTES.min(self.packet_bytes_max / 2),
+        }
+    }
+
+    /// Runs one transaction in this order: the row statements, the statements in `inside`, `progress`, and COMMIT. The row counts
+    /// of `inside` are not checked.
+    pub async fn commit(
+        &mut self,
+        statements: &[CheckedStatement],
+        inside: &[String],
+        progress: &str,
+    ) -> Result<(), GroupFailure> {
+        let texts = statements.iter().map(|statement| &statement.sql).chain(inside);
+        let bytes: usize = texts.map(String::len).sum();
+        let is_small = bytes <= self.limits().bytes / 2 && statements.len() <= PACKET_STATEMENTS_MAX;
+        let outcome = if is_small && !statements.iter().any(needs_own_packet) {
+            let outcome = self.commit_in_one_packet(statements, inside, progress).await;
+            self.with_settings_restored(statements, outcome).await
+        } else {
+            match self.execute(statements).await {
+                Ok(()) => self.commit_open(inside, progress).await,
+                Err(failure) => Err(failure),
+            }
+        };
+        self.rollback_on_error(outcome).await
+    }
+
+    /// Runs the origin mark `mark`, if any, and then passes the statements to `execute`.
+    pub async fn execute_marked(&mut self, mark: Option<&str>, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        if let Some(mark) = mark {
+            self.session.execute(mark).await.map_err(GroupFailure::Other)?;
+        }
+        self.execute(statements).await
+    }
+
+    /// Runs statements inside the transaction, in packets, and checks every count.
+    pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        self.execute_more(statements, &[]).await
+    }
+
+    /// Like `execute`, in a transaction that has already sent row events for the `locked` tables.
+    pub async fn execute_more(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), GroupFailure> {
+        let outcome = self.execute_packets(statements).await;
+        self.with_settings_restored(statements, outcome).await?;
+        self.check_tool_triggers(statements, locked)
+            .await
+            .map_err(GroupFailure::Other)
+    }
+
+    /// Fails if row events have bypassed the triggers of an online schema change. The next stream writes that table with SQL.
+    /// The check follows the events, whose metadata locks prevent the creation of a trigger until the transaction ends.
+    async fn check_tool_triggers(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), Error> {
+        let tables: Vec<_> = row_event_tables(statements).filter(|table| !locked.contains(table)).collect();
+        let Some(table) = inspect::with_tool_triggers(&mut self.session, &tables).await?.pop() else {
+            return Ok(());
+        };
+        Err(Error::Waiting {
+            object: format!("table {table} on the target"),
+            found: format!("a new stream, because pt-online-schema-change has begun to alter {table} on the target"),
+            expected: "a stream that writes the table with SQL, which fires the tool's triggers".into(),
+            fix: "no action is needed".into(),
+        })
+    }
+
+    async fn with_settings_restored(
+        &mut self,
+        statements: &[CheckedStatement],
+        outcome: Result<(), GroupFailure>,
+    ) -> Result<(), GroupFailure> {
+        if let Err(failure) = &outcome
+            && !failure.error().is_some_and(Error::is_connection_gone)
+            && statements.iter().any(|statement| statement.operation == CHANGES_SETTINGS)
+        {
+            self.session.execute(RESTORE_SETTINGS).await.map_err(GroupFailure::Other)?;
+        }
+        outcome
+    }
+
+    async fn execute_packets(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        let mut from = 0;
+        while from < statements.len() {
+            if statements[from].sql.len() >= self.packet_bytes_max {
+                self.execute_long(from, &statements[from]).await?;
+                from += 1;
+                continue;
+            }
+            let mut packet = Packet::default();
+            let mut to = from;
+            while to < statements.len() && to - from < PACKET_STATEMENTS_MAX {
+                let is_next_alone = needs_own_packet(&statements[to]) || needs_own_packet(&statements[from]);
+                if !packet.is_empty() && (is_next_alone || packet.bytes() + statements[to].sql.len() > self.limits().bytes) {
+                    break;
+                }
+                packet.push(&statements[to].sql);
+                to += 1;
+            }
+            self.check_size(&packet, &statements[from]).map_err(GroupFailure::Other)?;
+            let counts = packet
+                .run(&mut self.session, "row changes", ROWS_TIMEOUT)
+                .await
+                .map_err(|failed| GroupFailure::Statement {
+                    at: from + failed.statement,
+                    error: Some(failed.error),
+                    found: None,
+                })?;
+            self.check_warnings(from, &statements[from]).await?;
+            let wrong = counts
+                .iter()
+                .zip(&statements[from..to])
+                .position(|(found, statement)| statement.expected != ANY_COUNT && *found != statement.expected);
+            if let Some(at) = wrong {
+                return Err(GroupFailure::Statement {
+                    at: from + at,
+                    error: None,
+                    found: Some(counts[at]),
+                });
+            }
+            from = to;
+        }
+        Ok(())
+    }
+
+    /// Fails if IGNORE has hidden an error of the statement that has just run, and returns that error. The statement is not undone.
+    async fn check_warnings(&mut self, at: usize, statement: &CheckedStatement) -> Result<(), GroupFailure> {
+        const DATA_TRUNCATED: u16 = 1265;
+        const DEPRECATED: [u16; 2] = [1287, 3719];
+        if statement.empty_enums == 0 {
+            return Ok(());
+        }
+        // Unlike the list, the count is not limited by `max_error_count`.
+        let count: Option<usize> = self.session.first("SHOW COUNT(*) WARNINGS").await?;
+        if count.is_some_and(|count| count <= statement.empty_enums) {
+            return Ok(());
+        }
+        let listed: Vec<(String, u16, String)> = self.session.rows("SHOW WARNINGS").await?;
+        let (deprecations, warnings): (Vec<_>, Vec<_>) = listed.into_iter().partition(|(_, code, _)| DEPRECATED.contains(code));
+        if count.is_some_and(|count| count <= statement.empty_enums + deprecations.len()) {
+            return Ok(());
+        }
+        let (code, message) = match warnings.iter().find(|(_, code, _)| *code != DATA_TRUNCATED) {
+            Some((_, code, message)) => (*code, message.clone()),
+            None => (DATA_TRUNCATED, warnings.iter().map(|(_, _, message)| message).join("; ")),
+        };
+        let error = Error::server(self.session.address().to_owned(), "row changes", code, message);
+        Err(GroupFailure::Statement {
+            at,
+            error: Some(error),
+            found: None,
+        })
+    }
+
+    /// Runs a statement that does not fit in one packet.
+    async fn execute_long(&mut self, at: usize, statement: &CheckedStatement) -> Result<(), GroupFailure> {
+        let spilled = spill(&statement.sql, self.packet_bytes_max);
+        let mut packet = Packet::default();
+        packet.push(&spilled.sql);
+        self.check_size(&packet, statement).map_err(GroupFailure::Other)?;
+        for sql in &spilled.before {
+            self.session.execute(sql).await.map_err(GroupFailure::Other)?;
+        }
+        let failed = |error, found| GroupFailure::Statement { at, error, found };
+        let counts = packet.run(&mut self.session, "row changes", ROWS_TIMEOUT).await;
+        let count = counts.map_err(|PacketError { error, .. }| failed(Some(error), None))?[0];
+        self.check_warnings(at, statement).await?;
+        if statement.expected != ANY_COUNT && count != statement.expected {
+            return Err(failed(None, Some(count)));
+        }
+        if !spilled.after.is_empty() {
+            self.session.execute(&spilled.after).await.map_err(GroupFailure::Other)?;
+        }
+        Ok(())
+    }
+
+    /// Runs `DELETE FROM rows` inside an open transaction, in steps small enough not to time out.
+    pub async fn delete_all(&mut self, rows: &str) -> Result<(), Error> {
+        let sql = format!("DELETE FROM {rows} LIMIT {EMPTY_ROWS}");
+        while self.session.execute(&sql).await? == EMPTY_ROWS {}
+        Ok(())
+    }
+
+    /// Commits the open transaction: `inside`, `progress` and COMMIT, in one packet if they fit.
+    pub async fn commit_open(&mut self, inside: &[String], progress: &str) -> Result<(), GroupFailure> {
+        let mut packet = Packet::default();
+        let mut sent = 0;
+        for (at, statement) in inside.iter().enumerate() {
+            if !packet.is_empty() && packet.bytes() + statement.len() > self.limits().bytes {
+                let full = std::mem::take(&mut packet);
+                let outcome = full.run(&mut self.session, "the job's own records", COMMIT_TIMEOUT).await;
+                outcome.map_err(|failed| GroupFailure::Other(failed.error))?;
+                sent = at;
+            }
+            packet.push(statement);
+        }
+        packet.push(progress);
+        packet.push("COMMIT");
+        packet
+            .run(&mut self.session, "the commit of a group", COMMIT_TIMEOUT)
+            .await
+            .map(drop)
+            .map_err(|failed| {
+                if sent + failed.statement == inside.len() {
+                    GroupFailure::Commit(failed.error)
+                } else {
+                    GroupFailure::Other(failed.error)
+                }
+            })
+    }
+
+    pub async fn rollback(&mut self) -> Result<(), Error> {
+        self.session.execute("ROLLBACK").await.map(drop)
+    }
+
+    async fn commit_in_one_packet(
+        &mut self,
+        statements: &[CheckedStatement],
+        inside: &[String],
+        progress: &str,
+    ) -> Result<(), GroupFailure> {
+        let mut packet = Packet::default();
+        let mut roles = Vec::new();
+        // The last row statement gets no guard of its own, because each extra statement costs 0.1 ms. The progress statement
+        // checks its row count instead.
+        let folded = statements
+            .last()
+            .filter(|last| inside.is_empty() && last.expected != ANY_COUNT);
+        for (at, statement) in statements.iter().enumerate() {
+            packet.push(&statement.sql);
+            roles.push(Role::Row(at));
+            let is_folded = folded.is_some() && at + 1 == statements.len();
+            if statement.expected != ANY_COUNT && !is_folded {
+                packet.push(&guard_statement(statement.expected, self.session.flavor()));
+                roles.push(Role::Guard(at));
+            }
+        }
+        for statement in inside {
+            packet.push(statement);
+            roles.push(Role::Frame);
+        }
+        match folded {
+            Some(last) => packet.push(&with_row_count_check(progress, last.expected, self.session.flavor())),
+            None => packet.push(progress),
+        };
+        packet.push("COMMIT");
+        roles.extend([Role::Progress, Role::Frame]);
+        if let Some(first) = statements.first() {
+            self.check_size(&packet, first).map_err(GroupFailure::Other)?;
+        }
+        let outcome = packet.run(&mut self.session, "a group", COMMIT_TIMEOUT).await;
+        outcome
+            .map(drop)
+            .map_err(|PacketError { statement, error }| match roles.get(statement) {
+                _ if error.is_connection_gone() => GroupFailure::Other(error),
+                Some(Role::Row(at)) => GroupFailure::Statement {
+                    at: *at,
+                    error: Some(error),
+                    found: None,
+                },
+                Some(Role::Guard(at)) => GroupFailure::Statement {
+                    at: *at,
+                    error: None,
+                    found: None,
+                },
+                Some(Role::Progress) if error.server_code().is_some_and(|code| FAILING_EXPRESSION.contains(&code)) => {
+                    GroupFailure::Statement {
+                        at: statements.len() - 1,
+                        error: None,
+                        found: None,
+                    }
+                }
+                Some(Role::Progress) => GroupFailure::Commit(error),
+                Some(Role::Frame) | None => GroupFailure::Other(error),
+            })
+    }
+
+    /// Rolls back the transaction if the outcome is a failure, so that a failed transaction never stays open.
+    pub async fn rollback_on_error<T>(&mut self, outcome: Result<T, GroupFailure>) -> Result<T, GroupFailure> {
+        let failure = match outcome {
+            Ok(done) => return Ok(done),
+            Err(failure) => failure,
+        };
+        if failure.error().is_some_and(Error::is_connection_gone) {
+            return Err(failure);
+        }
+        match self.rollback().await {
+            Ok(()) => Err(failure),
+            Err(error) => Err(GroupFailure::Other(error)),
+        }
+    }
+
+    fn check_size(&self, packet: &Packet, first: &CheckedStatement) -> Result<(), Error> {
+        if packet.bytes() < self.packet_bytes_max {
+            return Ok(());
+        }
+        Err(Error::Unsuitable {
+            object: format!("table {}", first.table.schema.name),
+            found: format!(
+                "a row that takes {} bytes as SQL, max_allowed_packet {}",
+                packet.bytes(),
+                self.packet_bytes_max
+            )
+            .into(),
+            expected: "a row that fits in one packet".into(),
+            fix: "SET GLOBAL max_allowed_packet = 1073741824 on the target, then run `peer restart`".into(),
+        })
+    }
+}

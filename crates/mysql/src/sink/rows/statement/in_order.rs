@@ -1,0 +1,356 @@
+//! Changes that run one by one, in source order: changes to keyless tables, changes with partial images, and changes that
+//! cascade.
+//!
+//! This is the part of `statement` for changes that are not folded. A row is found by its key, or by all of its known columns.
+//! Partial JSON updates are converted to calls of the JSON functions that produced them on the source: JSON_REPLACE, JSON_INSERT
+//! or JSON_ARRAY_INSERT, and JSON_REMOVE. If the target stores JSON as text, they are applied to the before image instead,
+//! because its functions would not produce the text that MySQL prints.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use peer_replication::apply::conflict::RowCheck;
+use peer_schema::json::diff::{self, JsonOperation};
+use peer_schema::quote;
+use peer_schema::row::change::Change;
+use peer_schema::row::error::ValueError;
+use peer_schema::row::image::{JSON_CHANGES, PartialRow};
+use peer_schema::row::layout::Row;
+use peer_schema::table::schema::ColumnKind;
+
+use crate::error::Error;
+use crate::sink::rows::literal;
+use crate::sink::rows::packet::CHANGES_SETTINGS;
+use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, TableSql};
+use crate::sink::rows::statement_template::with_ignore;
+
+impl TableSql {
+    /// Appends the statements for one change.
+    pub fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
+        match change {
+            Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
+            Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.row_condition(before, check)?)?),
+            Change::Update { before, after, .. } if self.may_look_unchanged(before, after)? => {
+                statements.push(self.delete_one(before, &self.row_condition(before, check)?)?);
+                statements.push(self.insert_one(after)?);
+            }
+            Change::Update { before, after, .. } => {
+                if self.tuple(before, &self.written)? != self.tuple(after, &self.written)? {
+                    statements.push(self.overwrite(before, after, check)?);
+                }
+            }
+            Change::Cascade(change) => self.cascading(change, check, statements)?,
+            Change::Partial { before, after, .. } => self.partial(before, after.as_ref(), check, statements)?,
+        }
+        Ok(())
+    }
+
+    /// Applies a change with partial images. Deletes the row if there is no after image, and otherwise sets the columns in the
+    /// after image.
+    pub fn partial(
+        &self,
+        before: &PartialRow,
+        after: Option<&PartialRow>,
+        check: RowCheck,
+        statements: &mut Vec<CheckedStatement>,
+    ) -> Result<(), Error> {
+        let row = self.image_condition(before, check)?;
+        let Some(after) = after else {
+            statements.push(self.delete_one(&before.row, &row)?);
+            return Ok(());
+        };
+        let set = self.known_assignments(before, after)?;
+        if !set.is_empty() {
+            let mut update = self.update_one(&before.row, &row, &set, &after.row)?;
+            if after.has_extra_columns(&self.table.layout) {
+                update.expected = ANY_COUNT;
+            }
+            statements.push(update);
+        }
+        Ok(())
+    }
+
+    /// Appends the statements for a folded change. A full after image is written as a delete and an insert, because it may
+    /// equal the old row, and an UPDATE would then report no affected row.
+    pub fn folded(
+        &self,
+        before: &PartialRow,
+        after: Option<&PartialRow>,
+        check: RowCheck,
+        statements: &mut Vec<CheckedStatement>,
+    ) -> Result<(), Error> {
+        match after {
+            Some(after) if (0..self.quoted.len()).all(|at| after.has(at)) => {
+                self.partial(before, None, check, statements)?;
+                statements.push(self.insert_one(&after.row)?);
+                Ok(())
+            }
+            after => self.partial(before, after, check, statements),
+        }
+    }
+
+    /// Applies a change that must cascade as it did on the source. The change is always written as a single statement, because
+    /// deleting and reinserting the row would lose its child rows.
+    fn cascading(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
+        // The session has foreign key checks off. Enable them with `SET`, because MySQL 5.7 and MariaDB ignore a `SET_VAR`
+        // hint.
+        let checks = |value: u8| {
+            CheckedStatement::new(
+                format!("SET SESSION foreign_key_checks = {value}"),
+                0,
+                &self.table,
+                CHANGES_SETTINGS,
+            )
+        };
+        statements.push(checks(1));
+        match change {
+            Change::Update { before, after, .. } => statements.push(self.overwrite(before, after, check)?),
+            other => self.in_order(other, check, statements)?,
+        }
+        statements.push(checks(0));
+        Ok(())
+    }
+
+    /// Sets every column of one row.
+    pub fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
+        let set = self.assignments(after)?;
+        let row = self.row_condition(before, check)?;
+        self.update_one(before, &row, &set, after)
+    }
+
+    /// Returns the statement that compares a row with the before image of a change. `None` for an insert, and for a keyless
+    /// table, where the change itself already matches the row on all columns.
+    pub fn check_image(&self, change: &Change) -> Result<Option<CheckedStatement>, Error> {
+        let Some(before) = change.images().0.filter(|_| self.table.schema.key.is_some()) else {
+            return Ok(None);
+        };
+        let condition = match change.plain() {
+            Change::Partial { before, .. } => self.image_condition(before, RowCheck::Image)?,
+            _ => self.row_condition(before, RowCheck::Image)?,
+        };
+        Ok(Some(self.require(&[condition], "lock")))
+    }
+
+    fn insert_one(&self, after: &Row) -> Result<CheckedStatement, Error> {
+        let empty_enums = self.empty_enums(after)?;
+        let head = with_ignore(&self.insert.head, empty_enums > 0);
+        let insert = self.single_row(format!("{head}{}", self.tuple(after, &self.written)?), "insert", after)?;
+        Ok(CheckedStatement { empty_enums, ..insert })
+    }
+
+    fn delete_one(&self, before: &Row, condition: &str) -> Result<CheckedStatement, Error> {
+        let sql = format!("DELETE FROM {} WHERE {condition} LIMIT 1", self.name);
+        self.single_row(sql, "delete", before)
+    }
+
+    fn update_one(&self, before: &Row, condition: &str, set: &str, after: &Row) -> Result<CheckedStatement, Error> {
+        let empty_enums = self.empty_enums(after)?;
+        let verb = with_ignore("UPDATE", empty_enums > 0);
+        let sql = format!("{verb} {} SET {set} WHERE {condition} LIMIT 1", self.name);
+        let update = self.single_row(sql, "update", before)?;
+        Ok(CheckedStatement { empty_enums, ..update })
+    }
+
+    fn single_row(&self, sql: String, operation: &'static str, row: &Row) -> Result<CheckedStatement, Error> {
+        Ok(CheckedStatement {
+            sql,
+            expected: 1,
+            table: Arc::clone(&self.table),
+            operation,
+            key: Some(self.key_text(row)?),
+            empty_enums: 0,
+        })
+    }
+
+    /// The condition that finds a row.
+    fn row_condition(&self, row: &Row, check: RowCheck) -> Result<String, Error> {
+        match (self.table.schema.key.is_some(), check) {
+            (true, RowCheck::Key) => self.key_condition(row),
+            (true, RowCheck::Image) => Ok(format!("{} AND {}", self.key_condition(row)?, self.exact_condition(row)?)),
+            (false, _) => self.exact_condition(row),
+        }
+    }
+
+    /// Returns the condition that finds a row by its known columns.
+    pub fn image_condition(&self, image: &PartialRow, check: RowCheck) -> Result<String, Error> {
+        if self.table.schema.key.is_none() || check == RowCheck::Key {
+            return self.row_condition(&image.row, check);
+        }
+        let mut condition = self.key_condition(&image.row)?;
+        let known: Vec<usize> = self.compared().filter(|at| image.has(*at)).collect();
+        let push = |sql: &mut String, at: usize, raw: Option<&[u8]>| {
+            sql.push_str(" AND ");
+            self.push_exact_match(sql, at, raw)
+        };
+        self.write_columns(&image.row, &known, "", &mut condition, push)?;
+        Ok(condition)
+    }
+
+    /// Returns the assignments for the known columns. Unknown TIMESTAMP and DATETIME columns are assigned to themselves, so that
+    /// `ON UPDATE CURRENT_TIMESTAMP` does not change them. The result is empty if no writable column is known.
+    fn known_assignments(&self, before: &PartialRow, after: &PartialRow) -> Result<String, Error> {
+        let mut set = String::new();
+        let mut kept = String::new();
+        let values = self.split(&after.row)?;
+        for at in self.written.iter().copied() {
+            let name = &self.quoted[at];
+            let column = &self.table.schema.columns[at];
+            if !after.has(at) {
+                if matches!(column.kind, ColumnKind::Timestamp { .. } | ColumnKind::DateTime { .. }) {
+                    let _ = write!(kept, ", {name} = {name}");
+                }
+                continue;
+            }
+            let separator = if set.is_empty() { "" } else { ", " };
+            let _ = write!(set, "{separator}{name} = ");
+            let pushed = match values[at] {
+                Some([JSON_CHANGES, changes @ ..]) if self.is_json_text(at) => {
+                    let document = self.split(&before.row)?[at].filter(|_| before.has(at));
+                    let document = document.ok_or_else(|| self.missing_document(at))?;
+                    diff::apply(document, changes).and_then(|document| self.push_literal(&mut set, at, Some(&document)))
+                }
+                Some([JSON_CHANGES, changes @ ..]) if matches!(column.kind, ColumnKind::Json) => {
+                    self.push_json_changes(&mut set, at, changes)
+                }
+                value => self.push_literal(&mut set, at, value),
+            };
+            pushed.map_err(|error| self.bad_row(format!("column {name}: {error}")))?;
+        }
+        if !set.is_empty() {
+            set.push_str(&kept);
+        }
+        Ok(set)
+    }
+
+    fn missing_document(&self, at: usize) -> Error {
+        Error::Unsuitable {
+            object: format!("column {} of table {}", self.quoted[at], self.name()),
+            found: "a partial JSON update whose row image lacks the old document".into(),
+            expected: format!("the whole document, because {} stores JSON as text", self.flavor),
+            fix: "set binlog_row_image = FULL or binlog_row_value_options = '' on the source. Then run `peer skip`, and \
+                  `peer resync` for the table"
+                .into(),
+        }
+    }
+
+    /// Appends partial JSON updates as nested function calls, such as `JSON_REMOVE(JSON_REPLACE(j, '$.a', 1), '$.b')`.
+    fn push_json_changes(&self, sql: &mut String, at: usize, changes: &[u8]) -> Result<(), ValueError> {
+        let diffs = diff::read(changes)?;
+        for diff in diffs.iter().rev() {
+            sql.push_str(match diff.operation {
+                JsonOperation::Replace => "JSON_REPLACE(",
+                JsonOperation::Insert if diff.is_element() => "JSON_ARRAY_INSERT(",
+                JsonOperation::Insert => "JSON_INSERT(",
+                JsonOperation::Remove => "JSON_REMOVE(",
+            });
+        }
+        sql.push_str(&self.quoted[at]);
+        for diff in &diffs {
+            let _ = write!(sql, ", {}", quote::text(diff.path));
+            if diff.operation != JsonOperation::Remove {
+                sql.push_str(", ");
+                literal::push(sql, &self.table.schema.columns[at], Some(diff.value))?;
+            }
+            sql.push(')');
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_replication::apply::group_tables::GroupTable;
+    use peer_schema::fixtures::table_of;
+    use peer_schema::row::layout::RowLayout;
+    use peer_schema::table::schema::{SchemaId, TableSchema};
+
+    use super::*;
+
+    /// `c0 TINYINT KEY, c1 JSON, c2 DATETIME`.
+    fn table() -> TableSchema {
+        let int = ColumnKind::TINYINT_UNSIGNED;
+        table_of(vec![int, ColumnKind::Json, ColumnKind::DateTime { fsp: 0 }], 1)
+    }
+
+    fn sql(before: [Option<&[u8]>; 3], present: u8, after: Option<[Option<&[u8]>; 3]>) -> Vec<String> {
+        let layout = RowLayout::new(&table());
+        let image = |present: u8, values: [Option<&[u8]>; 3]| PartialRow {
+            row: layout.build(&values).unwrap(),
+            present: vec![present].into(),
+        };
+        let change = Change::Partial {
+            table: SchemaId(0),
+            before: image(1, before),
+            after: after.map(|after| image(present, after)),
+        };
+        let mut statements = Vec::new();
+        TableSql::new(Arc::new(GroupTable::new(table())))
+            .in_order(&change, RowCheck::Key, &mut statements)
+            .unwrap();
+        statements.into_iter().map(|statement| statement.sql).collect()
+    }
+
+    #[test]
+    fn partial_update_sets_only_known_columns() {
+        let deleted = sql([Some(&[9]), None, None], 0, None);
+        assert_eq!(deleted, ["DELETE FROM `s`.`t` WHERE (`c0` = 9) LIMIT 1"]);
+        let moved = sql([Some(&[9]), None, None], 0b001, Some([Some(&[8]), None, None]));
+        assert_eq!(moved, ["UPDATE `s`.`t` SET `c0` = 8, `c2` = `c2` WHERE (`c0` = 9) LIMIT 1"]);
+        assert!(sql([Some(&[9]), None, None], 0, Some([None, None, None])).is_empty());
+    }
+
+    #[test]
+    fn json_diffs_apply_in_order() {
+        let list = [
+            &[JSON_CHANGES][..],
+            &[2, 3],
+            b"$.a",
+            &[1, 4],
+            b"$[0]",
+            &[2, 4, 1],
+            &[0, 3],
+            b"$.b",
+            &[2, 4, 2],
+        ]
+        .concat();
+        let found = sql([Some(&[9]), None, None], 0b010, Some([None, Some(&list), None]));
+        let expected = "UPDATE `s`.`t` SET `c1` = JSON_REPLACE(JSON_ARRAY_INSERT(JSON_REMOVE(`c1`, '$.a'), '$[0]', \
+                        CAST('true' AS JSON)), '$.b', CAST('false' AS JSON)), `c2` = `c2` WHERE (`c0` = 9) LIMIT 1";
+        assert_eq!(found, [expected]);
+    }
+
+    #[test]
+    fn cascade_runs_with_foreign_key_checks() {
+        let layout = RowLayout::new(&table());
+        let row = |key: u8| layout.build(&[Some(&[key]), Some(&[4, 0]), None]).unwrap();
+        let moved = Change::Cascade(Box::new(Change::Update {
+            table: SchemaId(0),
+            before: row(9),
+            after: row(8),
+        }));
+        let gone = Change::Cascade(Box::new(Change::Delete {
+            table: SchemaId(0),
+            before: row(8),
+        }));
+        let sql = TableSql::new(Arc::new(GroupTable::new(table())));
+        let mut statements = Vec::new();
+        for change in [moved, gone] {
+            sql.in_order(&change, RowCheck::Key, &mut statements).unwrap();
+        }
+        let found: Vec<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
+        let expected = [
+            "UPDATE `s`.`t` SET `c0` = 8, `c1` = CAST('null' AS JSON), `c2` = NULL WHERE (`c0` = 9) LIMIT 1",
+            "DELETE FROM `s`.`t` WHERE (`c0` = 8) LIMIT 1",
+        ];
+        let expected = expected
+            .map(|sql| {
+                [
+                    "SET SESSION foreign_key_checks = 1",
+                    sql,
+                    "SET SESSION foreign_key_checks = 0",
+                ]
+            })
+            .concat();
+        assert_eq!(found, expected);
+    }
+}

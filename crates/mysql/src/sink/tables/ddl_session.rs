@@ -1,0 +1,200 @@
+//! The session on which a schema change runs. It is registered like every writing session, and a job has only one such session at
+//! a time.
+//!
+//! `owner` and `ddl::run` use it. The fence cannot stop a running DDL statement, so a newer owner kills the session. Acquiring
+//! the job's user lock then proves that no session of an older owner is still running. Every statement is
+//! printed by `peer` itself, and may name only tables in the schemas that the session's credentials allow.
+
+use std::time::Duration;
+
+use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::JobId;
+use peer_replication::resync::ownership::TableOwnership;
+use peer_replication::scope::protected_schemas::shadow_schema;
+use peer_replication::scope::selection::SYSTEM_SCHEMAS;
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::change::TableChange;
+use peer_schema::definition::column::ColumnDefault;
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::session::{DdlSession, sql_mode};
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::stable_hash::hex256;
+use tokio::time::{Instant, sleep};
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::session_settings::{ACCEPT_ANY_DEFINITION, SessionPurpose};
+use crate::sink::ownership::meta::Meta;
+use crate::sink::ownership::registered_session;
+
+/// No value is changed silently, and zero dates are accepted.
+pub const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+
+/// `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
+const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
+/// Maximum wait for an older session of the job to end after it was killed.
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for one statement, enough to rebuild a table of terabytes. A dead server is detected much earlier, when the
+/// connection fails.
+pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Number of attempts for a statement that is blocked by another session's lock on the table. Each attempt waits 10 s.
+const LOCK_ATTEMPTS: u32 = 6;
+/// Pause between two tries to take the job's user lock.
+const CLEAR_DELAY: Duration = Duration::from_millis(100);
+
+/// Sets the session up for peer's own statements.
+pub async fn prepare(session: &mut Session) -> Result<(), Error> {
+    session.configure(SessionPurpose::SchemaChange).await?;
+    relax_checks(session).await
+}
+
+/// Configures the session to accept any table definition that the source has. It must not write rows until its strict mode is restored.
+pub async fn relax_checks(session: &mut Session) -> Result<(), Error> {
+    session.ensure_settings(ACCEPT_ANY_DEFINITION).await
+}
+
+/// Runs one DDL statement with peer's own settings, however long it takes, and retries after a lock wait timeout. `tables` lists
+/// every table that the statement names.
+pub async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) -> Result<(), Error> {
+    if let Some(table) = tables.iter().find(|table| !may_define_in(session, &table.schema)) {
+        let excerpt = Redactable::sensitive(sql.chars().take(200).collect::<String>());
+        return Err(Error::refused(Fault::new(
+            ErrorCode::StatementForbidden,
+            "target",
+            excerpt.map(|excerpt| {
+                format!(
+                    "the statement `{excerpt}` was not run, because it names the schema `{}`, which the job may not change",
+                    table.schema
+                )
+            }),
+            "",
+            "if the statement is legitimate, allow its schema with `peer secret allow` and run `peer restart JOB`. Otherwise, the \
+             source or a peer has been compromised",
+        )));
+    }
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        match session.execute_one(sql.as_bytes(), STATEMENT_TIMEOUT).await {
+            Err(error) if error.is_lock_conflict() && tries < LOCK_ATTEMPTS => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Runs `ALTER TABLE` with these clauses, which must not name another table.
+pub async fn alter(session: &mut Session, table: &TableName, clauses: &str) -> Result<(), Error> {
+    statement(session, &format!("ALTER TABLE {} {clauses}", quote::table(table)), &[table]).await
+}
+
+fn may_define_in(session: &Session, schema: &str) -> bool {
+    let own = schema.strip_suffix(&shadow_schema("")).unwrap_or(schema);
+    session.allowed_schemas().allows_meta(own) && !SYSTEM_SCHEMAS.iter().any(|system| system.eq_ignore_ascii_case(schema))
+}
+
+/// Takes the job's user lock. If a session of an older owner still holds the lock, that session is killed.
+pub async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+    // User locks are server-wide, and another cluster may run a job of the same name with its own meta schema.
+    let name = &hex256(format!("ddl\n{}\n{job}", meta.schema()).as_bytes())[..60];
+    let deadline = Instant::now() + CLEAR_TIMEOUT;
+    while !session.get_lock(name, Duration::ZERO).await? {
+        if Instant::now() >= deadline {
+            return Err(Error::timed_out(
+                session.address(),
+                "the request to kill the previous owner's schema change",
+                CLEAR_TIMEOUT,
+            ));
+        }
+        if let Some(conn_id) = control.lock_holder(name).await? {
+            registered_session::kill(control, conn_id).await?;
+        }
+        sleep(CLEAR_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
+/// all.
+pub fn resync_mode(ownership: &TableOwnership) -> u64 {
+    if ownership.has_all_rows() {
+        LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
+    } else {
+        LOSSLESS_MODE
+    }
+}
+
+/// Like `alter_as`, for a table that is resynchronized afterwards. MySQL refuses to fill a new column from a nondeterministic
+/// default, so such a column is added first, and gets its default in a second statement.
+pub async fn alter_before_resync(
+    session: &mut Session,
+    name: &TableName,
+    change: TableChange<'_>,
+    current: &TableDefinition,
+    source: &DdlSession,
+) -> Result<(), Error> {
+    match alter_as(session, name, change, current, source).await {
+        Err(error) if error.server_code() == Some(UNSAFE_SYSTEM_FUNCTION) => {}
+        outcome => return outcome,
+    }
+    let mut unfilled = change.after.clone();
+    for column in &mut unfilled.columns {
+        if change.origin(&column.name).is_none() && matches!(column.default, Some(ColumnDefault::Expression(_))) {
+            column.default = None;
+        }
+    }
+    let addition = TableChange {
+        after: &unfilled,
+        ..change
+    };
+    alter_as(session, name, addition, current, source).await?;
+    let defaults = TableChange {
+        before: &unfilled,
+        after: change.after,
+        intent: &ChangeIntent::default(),
+    };
+    alter_as(session, name, defaults, &unfilled, source).await
+}
+
+/// Makes `change` in the table `name`, whose definition is `current`. The statement runs under those settings of a source's session
+/// that determine the values of existing rows.
+pub async fn alter_as(
+    session: &mut Session,
+    name: &TableName,
+    change: TableChange<'_>,
+    current: &TableDefinition,
+    source: &DdlSession,
+) -> Result<(), Error> {
+    let Some(sql) = change.statement(name, current, session.flavor().server()) else {
+        return Ok(());
+    };
+    let is_new = |table: &&TableName| !change.before.references().any(|old| old == *table);
+    let tables: Vec<&TableName> = change.after.references().filter(is_new).chain([name]).collect();
+    let mut settings = vec![
+        format!(
+            "timestamp = {}.{:06}",
+            source.timestamp_us / 1_000_000,
+            source.timestamp_us % 1_000_000
+        ),
+        format!("sql_mode = {}", source.sql_mode & session.flavor().mode_bits()),
+    ];
+    settings.extend(
+        source
+            .time_zone
+            .as_ref()
+            .map(|zone| format!("time_zone = {}", quote::text(zone))),
+    );
+    settings.extend(source.time_names.map(|number| format!("lc_time_names = {number}")));
+    if let Some([increment, offset]) = source.auto_increment {
+        settings.push(format!("auto_increment_increment = {increment}"));
+        settings.push(format!("auto_increment_offset = {offset}"));
+    }
+    session.set(&settings).await?;
+    let outcome = statement(session, &sql, &tables).await;
+    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+        prepare(session).await?;
+    }
+    outcome
+}

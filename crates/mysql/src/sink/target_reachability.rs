@@ -1,0 +1,80 @@
+//! Detects that this peer can no longer reach the target, even while the sink is blocked on a long operation.
+//!
+//! `target_server` runs this once for all jobs of a server. A commit, a schema change or a lock wait may take minutes, so silence
+//! on their connections does not prove a dead link. An unanswered ping on a separate connection does prove it, because the server
+//! answers pings without locks or disk I/O. A server that refuses the connection has answered, and counts as reached.
+
+use std::time::Duration;
+
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::database::DatabaseSpec;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::address_check::AddressCheck;
+use crate::error::Error;
+use crate::session::Session;
+
+/// Delay between a reply and the next ping, and between reconnection attempts. It is a third of the heartbeat timeout after which
+/// other peers look for a new owner.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest wait for a reply. It allows four retransmissions of a lost packet (after 0.2, 0.6, 1.4 and 3 s on a low-latency link).
+/// This timeout plus the takeover itself stays below half of the 15 s takeover budget.
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reachability {
+    /// Why the address might lead to a different server.
+    pub doubt: Option<Redactable>,
+    /// Set when this peer cannot reach the target, or when the target's address leads to a different server.
+    pub lost: Option<Error>,
+}
+
+/// Reports until the target is lost.
+pub(super) async fn monitor(target: &DatabaseSpec, report: &watch::Sender<Reachability>) {
+    let error = lost(target, report).await;
+    report.send_modify(|state| state.lost = Some(error));
+}
+
+async fn lost(target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
+    loop {
+        let error = match Session::connect(target).await {
+            Ok(session) => watch_session(session, target, report).await,
+            Err(error) => error,
+        };
+        match error {
+            Error::Unreachable { .. } | Error::Failover { .. } => return error,
+            Error::TimedOut { address, limit, .. } => {
+                let reason = format!("no answer to a ping within {limit:?}");
+                return Error::Unreachable { address, reason };
+            }
+            error => debug!(%error, "the ping connection was lost, reconnecting"),
+        }
+        sleep(PING_INTERVAL).await;
+    }
+}
+
+async fn watch_session(mut session: Session, target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
+    let address = match AddressCheck::begin(&mut session, target).await {
+        Ok(address) => address,
+        Err(error) => return error,
+    };
+    let set_doubt = |doubt: Option<Redactable>| {
+        report.send_if_modified(|state| std::mem::replace(&mut state.doubt, doubt) != state.doubt);
+    };
+    set_doubt(None);
+    tokio::select! {
+        error = ping_until_error(session) => error,
+        error = address.await_server_change(set_doubt) => error,
+    }
+}
+
+async fn ping_until_error(mut session: Session) -> Error {
+    loop {
+        sleep(PING_INTERVAL).await;
+        if let Err(error) = session.ping_within(PING_TIMEOUT).await {
+            return error;
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! What the jobs of a peer share when they write to the same server with the same login and meta schema: a pool of
+//! control sessions, their heartbeats, and the check that the server can be reached.
+//! A job has connections of its own only while it writes.
+
+use std::sync::Arc;
+
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::spec::MysqlSink;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::error::Error;
+use crate::group_primaries;
+use crate::registry::Registry;
+use crate::sink::ownership::heartbeats::Heartbeats;
+use crate::sink::ownership::meta::Meta;
+use crate::sink::ownership::store::Ownership;
+use crate::sink::session_pool::SessionPool;
+use crate::sink::target_reachability::{self, Reachability};
+
+/// The servers that the jobs of one peer write to.
+#[derive(Clone, Default)]
+pub struct TargetServers(Registry<(DatabaseSpec, String), TargetServer>);
+
+impl TargetServers {
+    /// Returns a job's target. Jobs share only if their connection settings are identical, including the name of the secret.
+    pub fn target(&self, sink: &MysqlSink) -> TargetSpec {
+        // A database group that has another primary is another server.
+        let server = group_primaries::resolve(&sink.endpoint).unwrap_or_else(|_| sink.endpoint.clone());
+        let key = (server, sink.meta_schema.clone());
+        let create = || TargetServer::start(sink.endpoint.clone(), Meta::new(&sink.meta_schema));
+        TargetSpec {
+            sink: sink.clone(),
+            server: self.0.get_or_create(key, TargetServer::is_reachable, create),
+        }
+    }
+}
+
+/// A job's settings for its target, and the connections that it shares with other jobs.
+#[derive(Clone, Debug)]
+pub struct TargetSpec {
+    sink: MysqlSink,
+    server: Arc<TargetServer>,
+}
+
+#[derive(Debug)]
+struct TargetServer {
+    pool: Arc<SessionPool>,
+    heartbeats: Arc<Heartbeats>,
+    reachability: watch::Receiver<Reachability>,
+    _monitoring: AbortOnDropHandle<()>,
+}
+
+impl TargetServer {
+    fn start(endpoint: DatabaseSpec, meta: Meta) -> Self {
+        let pool = SessionPool::new(endpoint.clone());
+        let heartbeats = Arc::new(Heartbeats::default());
+        let (report, reachability) = watch::channel(Reachability::default());
+        Self {
+            pool: Arc::clone(&pool),
+            heartbeats: Arc::clone(&heartbeats),
+            reachability,
+            _monitoring: AbortOnDropHandle::new(tokio::spawn(async move {
+                tokio::select! {
+                    never = heartbeats.run(&pool, &meta) => match never {},
+                    () = target_reachability::monitor(&endpoint, &report) => {}
+                }
+            })),
+        }
+    }
+
+    fn is_reachable(&self) -> bool {
+        self.reachability.has_changed().is_ok() && self.reachability.borrow().lost.is_none()
+    }
+}
+
+impl TargetSpec {
+    pub(super) fn sink(&self) -> &MysqlSink {
+        &self.sink
+    }
+
+    pub(super) fn pool(&self) -> &Arc<SessionPool> {
+        &self.server.pool
+    }
+
+    pub(super) fn heartbeats(&self) -> &Heartbeats {
+        &self.server.heartbeats
+    }
+
+    pub fn ownership(&self) -> Ownership {
+        Ownership::with_pool(&self.sink, Arc::clone(self.pool()))
+    }
+
+    /// Waits until this peer cannot reach the server, or until the server's address leads to a different one. Meanwhile,
+    /// `report_doubt` receives the reason why the address cannot be checked.
+    pub(super) async fn lost(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+        let mut reachability = self.server.reachability.clone();
+        loop {
+            let Reachability { doubt, lost } = reachability.borrow_and_update().clone();
+            if let Some(error) = lost {
+                return error;
+            }
+            report_doubt(doubt);
+            if reachability.changed().await.is_err() {
+                return Error::lost(address(&self.sink.endpoint), "the server is no longer monitored");
+            }
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! The job's tables on the target: how the rows of each table are written and checked.
+//!
+//! `target` holds this, and rebuilds it after a takeover and after each schema change. Rows are sent as row events if the target
+//! table has the source's columns, and otherwise as SQL. The columns are checked only once per stream. If somebody alters a
+//! target table while the stream runs, events write to the wrong columns, as on a native replica. If the server rejects events
+//! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use peer_replication::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
+use peer_replication::apply::group::{Group, GroupLimits, Grouper};
+use peer_replication::apply::group_tables::GroupTables;
+use peer_replication::apply::net_effect::{NetEffect, TableEffect};
+use peer_replication::job::spec::{ExistingTable, MysqlSink};
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::stream::item::TxnPart;
+use peer_schema::row::change::Change;
+use peer_schema::row::layout::Row;
+use peer_schema::row::minimal_image::MinimalImages;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::{Column, SchemaId, TableSchema};
+use tracing::warn;
+
+use crate::error::Error;
+use crate::flavor::Flavor;
+use crate::schema::inspect::{self, TABLES_PER_BATCH, UniqueIndexNames};
+use crate::sink::owner::Owner;
+use crate::sink::rows::apply_session::ApplySession;
+use crate::sink::rows::row_events::{RowEvents, is_row_event};
+use crate::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
+use crate::sink::tables::triggers;
+
+/// Minimum number of rows that a table must have in a group for row events to be used. Fewer rows are sent as SQL, because SQL
+/// can share a packet with the COMMIT and row events cannot.
+pub const GROUP_ROWS_MIN: usize = 16;
+/// A value for `rows_min` that restricts row events to changes that SQL cannot replicate.
+pub const PREFER_SQL: usize = usize::MAX;
+
+/// Number of queries between two heartbeats. Each query covers [`TABLES_PER_BATCH`] tables.
+const CHUNKS_PER_HEARTBEAT: usize = 5;
+
+/// Limits for `fold`. They are unbounded, because `fold` handles a single transaction that has already fitted in a group.
+const ANY_SIZE: GroupLimits = GroupLimits {
+    transactions: u64::MAX,
+    bytes: u64::MAX,
+};
+
+#[derive(Clone, Debug)]
+pub struct TargetTable {
+    pub sql: Arc<TableSql>,
+    /// `None` if rows of this table go as SQL.
+    pub events: Option<Arc<RowEvents>>,
+    /// LOAD DATA has stored every row of this table's chunks so far.
+    pub is_loadable: bool,
+}
+
+impl TargetTable {
+    /// Returns the statements for one effect. An effect with fewer than `rows_min` rows is sent as SQL, unless SQL's affected-row
+    /// counts could not verify it or the table requires row events.
+    pub fn statements(
+        &self,
+        effect: &TableEffect,
+        rows_min: usize,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let Some(events) = &self.events else {
+            return self.sql.effect(effect, limits, check);
+        };
+        let is_wanted = events.are_required() || (events.are_preferred() && self.benefits_from_events(effect, rows_min)?);
+        let folded = if is_wanted && (check == RowCheck::Key || effect.partials.is_empty()) {
+            events.statements(effect, limits)?
+        } else {
+            None
+        };
+        let mut statements = match folded {
+            Some(folded) => {
+                let mut statements = self.sql.check_images(effect, limits, check)?;
+                statements.extend(folded);
+                statements
+            }
+            None => self.sql.folded_rows(effect, limits, check)?,
+        };
+        statements.extend(events.in_order(&effect.in_order, is_wanted, limits, check)?);
+        if let Some(zone) = events.zone().filter(|_| statements.iter().any(is_row_event)) {
+            statements.extend(zone.comparisons(&self.sql, effect, limits)?);
+        }
+        Ok(statements)
+    }
+
+    fn benefits_from_events(&self, effect: &TableEffect, rows_min: usize) -> Result<bool, Error> {
+        if rows_min == PREFER_SQL {
+            return Ok(false);
+        }
+        let mut gains = effect.rows() + effect.in_order.len() >= rows_min || effect.is_uncountable;
+        for (before, after) in &effect.updates {
+            gains = gains || self.sql.may_look_unchanged(before, after)?;
+        }
+        Ok(gains)
+    }
+
+    /// Returns the statements that insert copied rows. `rows_min` has the same meaning as in `statements`.
+    pub fn insert(
+        &self,
+        id: SchemaId,
+        rows: &[Row],
+        rows_min: usize,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let effect = TableEffect {
+            inserts: rows.to_vec(),
+            ..TableEffect::new(id)
+        };
+        self.statements(&effect, rows_min, limits, RowCheck::Key)
+    }
+
+    pub fn prefers_row_events(&self) -> bool {
+        self.events.as_ref().is_some_and(|events| events.are_preferred())
+    }
+
+    pub fn needs_row_events(&self) -> bool {
+        self.events.as_ref().is_some_and(|events| events.are_required())
+    }
+}
+
+/// The tables by their number in the stream.
+#[derive(Debug, Default)]
+pub struct TargetTables {
+    tables: Vec<Option<TargetTable>>,
+    /// The same tables, for refolding the transactions of a group that had a conflict.
+    folding: GroupTables,
+    policy: ConflictPolicy,
+    protected: ProtectedSchemas,
+    drops_triggers: bool,
+    existing_table: ExistingTable,
+    skips_truncate: bool,
+    /// Whether the source task has been told which tables need only minimal images.
+    is_minimal_known: bool,
+    /// Some images in transit may be minimal.
+    may_be_minimal: bool,
+    needs_full_images: bool,
+}
+
+impl TargetTables {
+    pub fn new(protected: ProtectedSchemas, spec: &MysqlSink) -> Self {
+        Self {
+            protected,
+            drops_triggers: spec.drop_triggers,
+            existing_table: spec.existing_table,
+            is_minimal_known: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns how tables that already have rows before their copy are handled.
+    pub fn existing_table(&self) -> ExistingTable {
+        self.existing_table
+    }
+
+    /// Whether a table may have rows that a skipped `TRUNCATE` has saved, although the job has not seen that statement.
+    pub fn skips_truncate(&self) -> bool {
+        self.skips_truncate
+    }
+
+    /// Adopts the settings of a stream.
+    pub fn set_spec(&mut self, spec: &MysqlSink) {
+        self.existing_table = spec.existing_table;
+        self.skips_truncate = spec.skips_truncate();
+    }
+
+    pub fn protected(&self) -> &ProtectedSchemas {
+        &self.protected
+    }
+
+    /// Registers all tables again, from their source definitions.
+    pub async fn register_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+        self.tables.clear();
+        self.folding.truncate(0);
+        let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
+        let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
+        for (id, table) in (0..).map(SchemaId).zip(tables) {
+            self.insert(id, table, &unique, owner.flavor())?;
+        }
+        triggers::warn_if_hidden(owner, &self.names()).await?;
+        self.check_triggers(owner).await
+    }
+
+    /// Registers the tables at these indexes again, and any that share a target table with them.
+    pub async fn refresh(
+        &mut self,
+        owner: &mut Owner,
+        session: &mut ApplySession,
+        tables: &[TableSchema],
+        changed: &[usize],
+    ) -> Result<(), Error> {
+        self.is_minimal_known = false;
+        self.tables.truncate(tables.len());
+        self.folding.truncate(tables.len());
+        let targets: HashSet<&TableName> = changed.iter().map(|at| tables[*at].target_name()).collect();
+        let changed: Vec<(SchemaId, &TableSchema)> = (0..)
+            .map(SchemaId)
+            .zip(tables)
+            .filter(|(_, table)| targets.contains(table.target_name()))
+            .collect();
+        for some in changed.chunks(TABLES_PER_BATCH) {
+            let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
+            let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
+            for (id, table) in some {
+                self.insert(*id, table, &unique, owner.flavor())?;
+            }
+            if session.accepts_row_events().await? {
+                let ids: Vec<SchemaId> = some.iter().map(|(id, _)| *id).collect();
+                self.enable_row_events(owner, &ids).await?;
+            }
+            triggers::check(owner, &names, self.drops_triggers).await?;
+        }
+        Ok(())
+    }
+
+    /// Registers a table for the groups that follow.
+    pub async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+        let name = table.on_target().name.clone();
+        let unique = inspect::unique_index_names(&mut *owner.control().await?, &[name]).await?;
+        self.insert(id, table, &unique, owner.flavor())
+    }
+
+    /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
+    fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
+        let mut table = table.on_target().into_owned();
+        self.protected.check_writable(&table.name).map_err(Error::unsuitable)?;
+        let used = table.key.as_ref().map(|key| &key.index);
+        table.has_secondary_unique |= unique.get(&table.name).into_iter().flatten().any(|index| Some(index) != used);
+        let at = id.0 as usize;
+        if self.tables.len() <= at {
+            self.tables.resize(at + 1, None);
+        }
+        self.folding.set(id, table);
+        self.tables[at] = self.folding.get(id).cloned().map(|table| TargetTable {
+            sql: Arc::new(TableSql::new(table).on_server(flavor)),
+            events: None,
+            is_loadable: true,
+        });
+        Ok(())
+    }
+
+    fn names(&self) -> Vec<TableName> {
+        self.tables.iter().flatten().map(|table| table.sql.name().clone()).collect()
+    }
+
+    /// Checks for triggers that were created on these tables. Depending on the job's settings, either drops them or fails.
+    pub async fn check_triggers(&self, owner: &mut Owner) -> Result<(), Error> {
+        triggers::check(owner, &self.names(), self.drops_triggers).await
+    }
+
+    pub fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
+        let table = self.tables.get(id.0 as usize).and_then(Option::as_ref);
+        table.ok_or_else(|| unknown_table(id))
+    }
+
+    /// Switches this table's chunks to INSERT, after LOAD DATA did not store every row exactly.
+    pub fn disable_load_data(&mut self, id: SchemaId) {
+        if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
+            table.is_loadable = false;
+        }
+    }
+
+    /// Returns how rows are checked and how conflicts are handled.
+    pub fn policy(&self) -> ConflictPolicy {
+        self.policy
+    }
+
+    /// Sets how rows are checked and how conflicts are handled from now on.
+    pub fn set_policy(&mut self, policy: ConflictPolicy) {
+        self.is_minimal_known &= self.policy == policy;
+        // Minimal images that are already in transit cannot be compared.
+        self.needs_full_images |= self.may_be_minimal && policy.check == RowCheck::Image;
+        self.policy = policy;
+    }
+
+    /// Returns the statements for a group. A table with fewer than `rows_min` rows in the group is written as SQL.
+    pub fn statements(&self, group: &Group, rows_min: usize, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+        let mut statements = Vec::new();
+        for effect in &group.tables {
+            let table = self.get(effect.table)?;
+            statements.extend(table.statements(effect, rows_min, limits, self.policy.check)?);
+        }
+        Ok(statements)
+    }
+
+    /// Folds some changes of one transaction, and returns their statements.
+    pub fn batch_statements<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut effect = NetEffect::default();
+        for change in changes {
+            let pushed = effect.push(&self.folding, self.folding.canonicalize(change.clone()));
+            pushed.map_err(|error| Error::bad_row(format!("table {}", change.table().0), error))?;
+        }
+        let group = Group {
+            tables: effect.finish(),
+            ..Group::default()
+        };
+        self.statements(&group, PREFER_SQL, limits)
+    }
+
+    /// Returns whether this group has a cascading change that cannot be sent as a row event.
+    pub fn has_sql_cascade(&self, group: &Group) -> Result<bool, Error> {
+        let changes = group.tables.iter().flat_map(|effect| &effect.in_order);
+        for change in changes.filter(|change| matches!(change, Change::Cascade(_))) {
+            match &self.get(change.table())?.events {
+                Some(events) if events.can_express(change)? => {}
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    pub fn folding(&self) -> &GroupTables {
+        &self.folding
+    }
+
+    /// Folds one transaction of a group that had a conflict.
+    pub fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
+        let mut grouper = Grouper::new(ANY_SIZE);
+        for (id, table) in self.folding.in_order() {
+            grouper.set_table(id, table.schema.clone());
+        }
+        for part in parts {
+            grouper
+                .push(part.clone())
+                .map_err(|error| Error::bad_row(format!("transaction {}", part.gtid), error))?;
+        }
+        Ok(grouper.take())
+    }
+
+    /// Determines which tables can be written with row events.
+    ///
+    /// # Errors
+    /// The connection is gone.
+    pub async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
+        self.disable_row_events();
+        if !session.accepts_row_events().await? {
+            return Ok(());
+        }
+        let ids: Vec<SchemaId> = (0..).map(SchemaId).take(self.tables.len()).collect();
+        for (number, some) in ids.chunks(TABLES_PER_BATCH).enumerate() {
+            if number % CHUNKS_PER_HEARTBEAT == CHUNKS_PER_HEARTBEAT - 1 {
+                owner.send_heartbeat();
+            }
+            self.enable_row_events(owner, some).await?;
+        }
+        Ok(())
+    }
+
+    async fn enable_row_events(&mut self, owner: &mut Owner, ids: &[SchemaId]) -> Result<(), Error> {
+        let names: Vec<TableName> = ids
+            .iter()
+            .filter_map(|id| Some(self.get(*id).ok()?.sql.name().clone()))
+            .collect();
+        let definitions = inspect::known_definitions(&mut *owner.control().await?, &names).await?;
+        let migrating = inspect::with_tool_triggers(&mut *owner.control().await?, &names.iter().collect::<Vec<_>>()).await?;
+        for id in ids {
+            if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
+                let found = definitions.get(table.sql.name()).map(Column::all).unwrap_or_default();
+                let events = RowEvents::for_columns(&table.sql, &found);
+                table.events = events.filter(|_| !migrating.contains(&table.sql.name())).map(Arc::new);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn has_row_events(&self) -> bool {
+        self.tables.iter().flatten().any(|table| table.events.is_some())
+    }
+
+    /// Switches all tables from row events to SQL.
+    pub fn disable_row_events(&mut self) {
+        self.tables.iter_mut().flatten().for_each(|table| table.events = None);
+        self.is_minimal_known = false;
+    }
+
+    /// Records that the server rejected row events but accepted the same rows as SQL.
+    pub fn on_row_events_refused(&mut self, owner: &Owner) {
+        if !self.tables.iter().flatten().any(TargetTable::prefers_row_events) {
+            return;
+        }
+        warn!(job = %owner.job().name, "the target rejected row events but accepted the same rows as SQL; this stream now \
+            prefers SQL");
+        for events in self.tables.iter_mut().flatten().filter_map(|table| table.events.as_mut()) {
+            *events = Arc::new(events.only_if_required());
+        }
+        self.is_minimal_known = false;
+    }
+
+    /// Returns the tables that need only minimal images, which consist of the key and the changed columns. Returns `None` if the
+    /// source task already has the current list. The list is empty if the policy compares rows or overwrites conflicting rows,
+    /// because both need full images.
+    pub fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
+        if std::mem::replace(&mut self.is_minimal_known, true) {
+            return None;
+        }
+        let tables = self.minimal_tables();
+        self.may_be_minimal |= !tables.is_empty();
+        Some(tables)
+    }
+
+    fn minimal_tables(&self) -> Vec<SchemaId> {
+        if self.needs_full_images || self.policy.check != RowCheck::Key || self.policy.on_conflict != OnConflict::Pause {
+            return Vec::new();
+        }
+        let takes_images = |table: &TargetTable| {
+            let events = table.events.as_ref();
+            events.is_some_and(|events| events.accepts_images() && MinimalImages::new(&events.table().schema).is_some())
+        };
+        let tables = (0..).map(SchemaId).zip(&self.tables);
+        tables
+            .filter(|(_, table)| table.as_ref().is_some_and(takes_images))
+            .map(|(id, _)| id)
+            .collect()
+    }
+
+    /// Returns whether minimal images must be resent as full images, because they conflict or the policy now compares rows.
+    pub fn needs_full_images(&self) -> bool {
+        self.needs_full_images
+    }
+
+    /// Requests full images if this conflicting group has partial ones, and returns whether it did. The request is made only
+    /// once, because if the source server itself logs minimal images, asking again would not help.
+    pub fn request_full_images(&mut self, group: &Group) -> bool {
+        let mut changes = group.parts.iter().flat_map(|part| &part.changes);
+        let is_asked = self.may_be_minimal && !self.needs_full_images;
+        let is_wanted = is_asked && changes.any(|change| matches!(change, Change::Partial { .. }));
+        self.needs_full_images |= is_wanted;
+        is_wanted
+    }
+}
+
+pub fn unknown_table(id: SchemaId) -> Error {
+    Error::bad_row(format!("table {}", id.0), "the stream has not announced this table")
+}

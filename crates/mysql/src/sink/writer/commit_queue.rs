@@ -1,0 +1,534 @@
+//! Target transactions that execute concurrently and commit in order (docs/algorithms/fenced-commit.md#parallel).
+//!
+//! `target` keeps the queue, and `applier` feeds it with copy chunks. When the job lags behind the source, `applier` also feeds
+//! it with groups. Each transaction has its own connection. A group first writes the rows that no other group in flight touches.
+//! It writes its remaining rows after its predecessor has committed, so transactions rarely wait for each other's locks.
+//! Consecutive chunks belong to one state of the source and share no key (docs/algorithms/copy.md). Groups and chunks are never
+//! in flight together.
+//!
+//! When a transaction fails, all later ones are rolled back and `writer` applies them again one by one, because the failure may
+//! be due to the parallel execution alone.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use peer_flow::join::unwrap_join;
+use peer_replication::apply::concurrency::{Completion, Concurrency};
+use peer_replication::apply::conflict::RowCheck;
+use peer_replication::apply::dependencies::{self, Schedule, WriteSet};
+use peer_replication::apply::group::Group;
+use peer_replication::apply::net_effect::TableEffect;
+use peer_replication::apply::writer_limit::{ConnectionRefusals, WriterLimit};
+use peer_replication::ids::Seq;
+use peer_replication::job::spec::{ApplySpec, ThreadLimit};
+use peer_replication::stream::item::Chunk;
+use peer_replication::stream::progress::CopyRow;
+use peer_schema::table::schema::SchemaId;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{debug, info};
+
+use crate::error::Error;
+use crate::server_load::ServerLoad;
+use crate::sink::committed_progress::{CommittedProgress, NextProgress, copied};
+use crate::sink::committer::{CommitFrame, Committer};
+use crate::sink::owner::Owner;
+use crate::sink::rows::apply_session::{ApplySession, GroupFailure, row_event_tables};
+use crate::sink::rows::chunk_rows::{self, LoadOutcome};
+use crate::sink::rows::statement::CheckedStatement;
+use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables};
+use crate::sink::writer::TransactionWriter;
+
+/// Time between two samples of the target's load.
+const LOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive failures after which groups are applied serially for a while (docs/algorithms/fenced-commit.md).
+const GROUP_FAILURES_MAX: u32 = 2;
+/// Number of groups that are applied serially after `GROUP_FAILURES_MAX` consecutive failures.
+const SERIAL_GROUPS: u32 = 1_000;
+/// The number of chunks that are applied serially after a chunk was rejected (guess).
+const SERIAL_CHUNKS: u32 = 50;
+/// Idle time after which a connection is closed.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub enum Work {
+    /// Whole transactions of the source.
+    Group(Group),
+    /// One chunk of the copy or several small ones of different tables, and the empty transactions that preceded them.
+    Chunks(Vec<Chunk>, Option<Group>),
+}
+
+impl Work {
+    /// Returns the approximate bytes of memory that the work holds.
+    fn weight(&self) -> u64 {
+        match self {
+            Self::Group(group) => group.weight(),
+            Self::Chunks(chunks, _) => chunks.iter().map(chunk_rows::weight).sum(),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct CompletedWork {
+    pub seq: Seq,
+    pub work: Work,
+}
+
+/// The state kept for a transaction while its task runs.
+#[derive(Debug)]
+struct Ticket {
+    writes: WriteSet,
+    /// The job's progress once this work is committed.
+    next: NextProgress,
+    weight: u64,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    task: AbortOnDropHandle<FinishedTask>,
+    is_committed: watch::Receiver<bool>,
+    ticket: Ticket,
+}
+
+/// A transaction whose task has ended, with its connection.
+#[derive(Debug)]
+struct FinishedTask {
+    session: ApplySession,
+    work: Work,
+    outcome: TransactionOutcome,
+}
+
+#[derive(Debug)]
+enum TransactionOutcome {
+    /// The transaction was committed. Includes the duration of the COMMIT.
+    Committed(LoadOutcome, Duration),
+    /// This transaction or an earlier one failed.
+    RolledBack,
+    Lost(Error),
+}
+
+/// Tracks the period after a failure during which transactions of one kind are applied one by one. In parallel, the next
+/// transaction would often fail for the same reason, and every failed transaction has to be executed twice.
+#[derive(Debug, Default)]
+struct SerialFallback {
+    /// Failures since the last successful commit from the queue.
+    failures: u32,
+    /// Transactions that remain to be applied serially.
+    serial_count: u32,
+}
+
+impl SerialFallback {
+    fn failed(&mut self, failures_max: u32, serial_count: u32) {
+        self.failures += 1;
+        if self.failures >= failures_max {
+            (self.failures, self.serial_count) = (0, serial_count);
+        }
+    }
+}
+
+/// A pool of connections and the transactions in flight on them, oldest first.
+#[derive(Debug)]
+pub struct CommitQueue {
+    idle: Vec<ApplySession>,
+    in_flight: VecDeque<InFlight>,
+    /// The oldest transaction, if its task has ended and its result has not been processed.
+    ended: Option<(Ticket, FinishedTask)>,
+    groups: SerialFallback,
+    chunks: SerialFallback,
+    concurrency: Concurrency,
+    refusals: ConnectionRefusals,
+    /// No more work is taken while this many bytes are in flight.
+    weight_max: u64,
+    max_threads_running: ThreadLimit,
+    began: Instant,
+    load_sampled_at: Instant,
+}
+
+impl Default for CommitQueue {
+    fn default() -> Self {
+        Self {
+            idle: Vec::new(),
+            in_flight: VecDeque::new(),
+            ended: None,
+            groups: SerialFallback::default(),
+            chunks: SerialFallback::default(),
+            concurrency: Concurrency::default(),
+            refusals: ConnectionRefusals::default(),
+            weight_max: u64::MAX,
+            max_threads_running: ThreadLimit::default(),
+            began: Instant::now(),
+            load_sampled_at: Instant::now(),
+        }
+    }
+}
+
+impl CommitQueue {
+    pub fn set_limits(&mut self, apply: &ApplySpec, weight_max: u64) {
+        let connections = usize::try_from(apply.connections.0).unwrap_or(usize::MAX);
+        let granted = self.writer_limit().map_or(usize::MAX, |limit| limit.connections);
+        self.concurrency.set_max(connections.min(granted));
+        (self.weight_max, self.max_threads_running) = (weight_max, apply.max_threads_running);
+    }
+
+    /// Returns the limit that applies because the target has recently refused a connection.
+    pub fn writer_limit(&self) -> Option<WriterLimit> {
+        self.refusals.limit(self.began.elapsed())
+    }
+
+    /// Returns the maximum memory size of one group, chosen so that the groups on all connections together stay within the memory
+    /// limit.
+    pub fn group_weight(&self) -> u64 {
+        self.weight_max / (self.concurrency.limit() as u64 + 1).max(4)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.in_flight.is_empty() && self.ended.is_none()
+    }
+
+    pub fn has_chunks(&self) -> bool {
+        self.newest().is_some_and(|ticket| !ticket.next.copied.is_empty())
+    }
+
+    /// Returns the most recently submitted transaction in flight, which would be the predecessor of the next one.
+    fn newest(&self) -> Option<&Ticket> {
+        let in_flight = self.in_flight.back().map(|in_flight| &in_flight.ticket);
+        in_flight.or_else(|| self.ended.as_ref().map(|(ticket, _)| ticket))
+    }
+
+    /// Returns the approximate bytes of memory that the work in flight holds.
+    pub fn weight(&self) -> u64 {
+        self.in_flight.iter().map(|in_flight| in_flight.ticket.weight).sum()
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.in_flight.len() < self.concurrency.limit() && self.weight() < self.weight_max
+    }
+
+    pub fn groups_are_serial(&self) -> bool {
+        self.groups.serial_count > 0
+    }
+
+    pub fn chunks_are_serial(&self) -> bool {
+        self.chunks.serial_count > 0
+    }
+
+    pub fn count_serial_group(&mut self) {
+        self.groups.serial_count = self.groups.serial_count.saturating_sub(1);
+    }
+
+    pub fn count_serial_chunk(&mut self) {
+        self.chunks.serial_count = self.chunks.serial_count.saturating_sub(1);
+    }
+
+    /// Starts executing a transaction, which commits after all that were submitted before it.
+    pub async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
+        if let Work::Group(group) = &work {
+            writer.table_manager().check_cascades(group).await?;
+        }
+        self.sample_load(writer.committer.owner()).await?;
+        let session = self.connection(writer.committer.owner()).await?;
+        let mut next = match self.newest() {
+            Some(newest) => newest.next.following(),
+            None => writer.committer.committed().next(),
+        };
+        let mut schedule = Schedule::default();
+        let mut writes = WriteSet::default();
+        let mut commit_us = 0;
+        match &work {
+            Work::Group(group) => {
+                next.add(group);
+                commit_us = group.commit_us;
+                let in_flight: Vec<_> = self.in_flight.iter().map(|in_flight| &in_flight.ticket.writes).collect();
+                (schedule, writes) = dependencies::schedule(&group.tables, writer.tables.folding(), &in_flight)
+                    .map_err(|error| Error::bad_row("a table of a group", error))?;
+            }
+            Work::Chunks(chunks, before) => {
+                if let Some(before) = before {
+                    next.add(before);
+                    commit_us = before.commit_us;
+                }
+                for chunk in chunks {
+                    next.copied.push(self.copy_row(chunk, writer.committer.committed())?);
+                }
+            }
+        }
+        let (committed, is_committed) = watch::channel(false);
+        let transaction = QueuedTransaction {
+            tables: tables_of(&work, writer.tables)?,
+            schedule,
+            check: writer.tables.policy().check,
+            frame: writer.committer.commit_frame(&next, commit_us),
+            predecessor: self.in_flight.back().map(|in_flight| in_flight.is_committed.clone()),
+            committed,
+        };
+        let weight = work.weight();
+        self.in_flight.push_back(InFlight {
+            task: AbortOnDropHandle::new(tokio::spawn(transaction.run(session, work))),
+            is_committed,
+            ticket: Ticket { writes, next, weight },
+        });
+        Ok(())
+    }
+
+    /// Reduces concurrency while the target is busy with other clients or is running out of connections.
+    async fn sample_load(&mut self, owner: &mut Owner) -> Result<(), Error> {
+        if self.load_sampled_at.elapsed() < LOAD_INTERVAL {
+            return Ok(());
+        }
+        self.load_sampled_at = Instant::now();
+        let load = ServerLoad::read(&mut *owner.control().await?).await?;
+        let others = load.threads_running.saturating_sub(self.in_flight.len() as u64);
+        let is_busy = self.max_threads_running.is_exceeded_by(others) || load.is_short_of_connections;
+        if is_busy && self.concurrency.limit() > 1 {
+            info!(job = %owner.job().name, ?load, "the target is busy, so the job uses fewer connections");
+        }
+        self.concurrency.set_busy(is_busy);
+        Ok(())
+    }
+
+    /// Ensures that a connection is available for `submit`. Returns false if the server refuses a new connection, in which case a
+    /// transaction in flight must finish first. After a refusal, the queue uses fewer connections for a while.
+    pub async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
+        match self.connection(owner).await {
+            Ok(session) => self.release(session),
+            Err(error) if !self.is_empty() && error.is_connection_limit() => {
+                let connections = self.refusals.record(self.began.elapsed(), self.in_flight.len());
+                self.concurrency.set_max(connections);
+                self.concurrency.reduce_to(connections);
+                info!(job = %owner.job().name, connections, %error, "the target limits the job's connections");
+                return Ok(false);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(true)
+    }
+
+    /// While the target refuses new connections, gives an idle one to a committer that would have to open its own.
+    pub fn lend_if_limited(&mut self, committer: &mut Committer) {
+        if self.writer_limit().is_some()
+            && !committer.has_session()
+            && let Some(session) = self.idle.pop()
+        {
+            committer.restore_session(session);
+        }
+    }
+
+    /// Closes idle connections before other work needs new ones.
+    pub async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
+        let kept = self.idle.len().min(self.refusals.idle_max());
+        close_all(self.idle.split_off(kept), owner).await
+    }
+
+    /// Returns the copy row of a chunk's table as it will be after this chunk and the table's chunks in flight are committed.
+    fn copy_row(&self, chunk: &Chunk, progress: &CommittedProgress) -> Result<(usize, CopyRow), Error> {
+        let at = progress.copy_at(chunk.table)?;
+        let ended = self.ended.iter().map(|(ticket, _)| ticket);
+        let ahead = ended.chain(self.in_flight.iter().map(|in_flight| &in_flight.ticket));
+        let mut copied_ahead = ahead.flat_map(|ticket| &ticket.next.copied).rev();
+        let before = copied_ahead.find(|(other, _)| *other == at).map(|(_, row)| row);
+        let before = before.unwrap_or_else(|| &progress.get().copy[at]);
+        Ok((at, copied(before, chunk)))
+    }
+
+    /// Waits until the oldest transaction has ended. Never returns if no transaction is in flight. Cancel-safe.
+    pub async fn ended(&mut self) {
+        if self.ended.is_some() {
+            return;
+        }
+        let Some(oldest) = self.in_flight.front_mut() else {
+            return std::future::pending().await;
+        };
+        let ended = unwrap_join((&mut oldest.task).await);
+        self.ended = self.in_flight.pop_front().map(|oldest| (oldest.ticket, ended));
+    }
+
+    /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
+    /// flight is reapplied serially and returned.
+    pub async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+        let Some((ticket, FinishedTask { session, work, outcome })) = self.ended.take() else {
+            return Ok(Vec::new());
+        };
+        let (load_outcome, commit_time) = match outcome {
+            TransactionOutcome::Committed(load_outcome, commit_time) => (load_outcome, commit_time),
+            TransactionOutcome::RolledBack => {
+                self.release(session);
+                return self.apply_serially(work, writer).await;
+            }
+            TransactionOutcome::Lost(error) => return Err(error),
+        };
+        self.release(session);
+        match &work {
+            Work::Group(_) => self.groups.failures = 0,
+            Work::Chunks(chunks, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunks[0].table),
+            Work::Chunks(..) => {}
+        }
+        let seq = writer.committer.confirm(ticket.next);
+        let completion = Completion {
+            weight: ticket.weight,
+            commit_time,
+            was_saturated: self.in_flight.len() + 1 >= self.concurrency.limit(),
+        };
+        self.concurrency.completed(self.began.elapsed(), completion);
+        Ok(vec![CompletedWork { seq, work }])
+    }
+
+    /// Reapplies the rolled-back transactions serially, in order.
+    async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+        debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
+        self.concurrency.reduce_to(self.concurrency.limit() / 2);
+        match &work {
+            Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, SERIAL_GROUPS),
+            Work::Chunks(..) => self.chunks.failed(1, SERIAL_CHUNKS),
+        }
+        let mut all = vec![work];
+        while let Some(InFlight { task, .. }) = self.in_flight.pop_front() {
+            let FinishedTask { session, work, outcome } = unwrap_join(task.await);
+            if !matches!(outcome, TransactionOutcome::Lost(_)) {
+                self.release(session);
+            }
+            all.push(work);
+        }
+        self.lend_if_limited(writer.committer);
+        let mut completed = Vec::new();
+        for work in all {
+            let seq = match &work {
+                Work::Group(group) => writer.apply_group(group).await?,
+                Work::Chunks(chunks, before) => {
+                    // Commit the empty transactions before the chunk. A transaction may be empty only because the rows it changed
+                    // had not been copied yet. If it were resent after the chunk had been committed, its changes would be applied
+                    // twice.
+                    if let Some(before) = before {
+                        writer.apply_group(before).await?;
+                    }
+                    for chunk in chunks {
+                        writer.apply_chunk(chunk).await?;
+                    }
+                    writer.committer.committed().get().seq
+                }
+            };
+            completed.push(CompletedWork { seq, work });
+        }
+        Ok(completed)
+    }
+
+    /// Takes a connection from the pool, or opens a new one. Connections that have been idle for a while are discarded first,
+    /// because the server may already have closed them.
+    pub async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
+        self.close_idle(owner).await?;
+        match self.idle.pop() {
+            Some(session) => Ok(session),
+            None => owner.connect().await,
+        }
+    }
+
+    /// Puts a connection back into the pool. The connection must have no open transaction.
+    pub fn release(&mut self, session: ApplySession) {
+        self.idle.push(session);
+    }
+
+    /// Closes connections that were idle for a while.
+    pub async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
+        let idle = std::mem::take(&mut self.idle);
+        let (old, kept) = idle
+            .into_iter()
+            .partition::<Vec<_>, _>(|session| session.idle_time() > IDLE_MAX);
+        self.idle = kept;
+        close_all(old, owner).await
+    }
+
+    /// Closes the idle connections. Busy connections are closed when their tasks end.
+    pub async fn close(self) {
+        for session in self.idle {
+            session.close().await;
+        }
+    }
+}
+
+async fn close_all(sessions: Vec<ApplySession>, owner: &mut Owner) -> Result<(), Error> {
+    for session in sessions {
+        owner.close_session(session.into_session()).await?;
+    }
+    Ok(())
+}
+
+fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, TargetTable>, Error> {
+    let entry = |id| Ok((id, tables.get(id)?.clone()));
+    match work {
+        Work::Group(group) => group.tables.iter().map(|effect| entry(effect.table)).collect(),
+        Work::Chunks(chunks, _) => chunks.iter().map(|chunk| entry(chunk.table)).collect(),
+    }
+}
+
+struct QueuedTransaction {
+    tables: HashMap<SchemaId, TargetTable>,
+    /// Empty for a chunk.
+    schedule: Schedule,
+    check: RowCheck,
+    frame: CommitFrame,
+    /// Becomes true when the previous transaction commits. The channel closes if that transaction fails.
+    predecessor: Option<watch::Receiver<bool>>,
+    committed: watch::Sender<bool>,
+}
+
+impl QueuedTransaction {
+    async fn run(mut self, mut session: ApplySession, work: Work) -> FinishedTask {
+        let outcome = match self.commit(&mut session, &work).await {
+            Ok(outcome) => outcome,
+            Err(
+                GroupFailure::Commit(error) | GroupFailure::Other(error) | GroupFailure::Statement { error: Some(error), .. },
+            ) if error.is_connection_gone() => TransactionOutcome::Lost(error),
+            Err(_) => TransactionOutcome::RolledBack,
+        };
+        FinishedTask { session, work, outcome }
+    }
+
+    /// After an error the transaction is rolled back, unless the connection is gone.
+    async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
+        let Schedule { early, late } = std::mem::take(&mut self.schedule);
+        let mark = self.frame.origin_mark.as_deref();
+        let mut locked = Vec::new();
+        let executed = match work {
+            Work::Group(_) => {
+                let has_events = self.tables.values().any(|table| table.events.is_some());
+                // This connection does not accept row events, and SQL cannot replace every event. Fail, so that the group is
+                // replayed on the writer's connection.
+                if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
+                    return Err(GroupFailure::NEEDS_REPLAY);
+                }
+                let statements = self.statements(session, early).map_err(GroupFailure::Other)?;
+                locked.extend(row_event_tables(&statements).cloned());
+                session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
+            }
+            Work::Chunks(chunks, _) => match chunks.as_slice() {
+                [chunk] => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
+                small => chunk_rows::write_batch(session, &self.tables, small, mark).await,
+            },
+        };
+        let load_outcome = session.rollback_on_error(executed).await?;
+        let late = self.statements(session, late).map_err(GroupFailure::Other);
+        let late = session.rollback_on_error(late).await?;
+        if let Some(predecessor) = &mut self.predecessor
+            && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
+        {
+            session.rollback().await.map_err(GroupFailure::Other)?;
+            return Ok(TransactionOutcome::RolledBack);
+        }
+        let executed = session.execute_more(&late, &locked).await;
+        session.rollback_on_error(executed).await?;
+        let began = Instant::now();
+        let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
+        session.rollback_on_error(committed).await?;
+        self.committed.send_replace(true);
+        Ok(TransactionOutcome::Committed(load_outcome, began.elapsed()))
+    }
+
+    fn statements(&self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, Error> {
+        let mut statements = Vec::new();
+        for effect in effects {
+            let of_table = self.tables[&effect.table].statements(&effect, GROUP_ROWS_MIN, session.limits(), self.check);
+            statements.extend(of_table?);
+        }
+        Ok(statements)
+    }
+}

@@ -1,0 +1,94 @@
+//! Lists the statements that may have changed a table's definition between two points in the source's binlog.
+
+use peer_replication::ddl::scope::{ReplicatedNames, TableImpact};
+use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use peer_schema::sql::name::TableName;
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::source::binlog::event::Verb;
+use crate::source::binlog::listing::{EventListing, LoggedEvent};
+
+/// Maximum total size of the collected statements, so that a server cannot exhaust a peer's memory.
+const STATEMENTS_BYTES_MAX: usize = 64 << 20;
+
+/// A statement other than the start or end of a transaction.
+#[derive(Debug)]
+pub struct LoggedDdl {
+    default_schema: String,
+    text: Vec<u8>,
+}
+
+impl LoggedDdl {
+    /// Whether the statement may have changed the definition of one of these tables.
+    pub fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
+        let touch = ReplicatedNames::new(tables).touched_by(&self.text, &self.default_schema);
+        matches!(touch, TableImpact::Definition | TableImpact::Unclear)
+    }
+
+    /// Parses an event's `Info` text, in which the server prefixes the default schema: ``use `shop`; ALTER …``.
+    fn read(info: &[u8]) -> Option<Self> {
+        let (schema, text) = match info.strip_prefix(b"use `") {
+            Some(rest) => {
+                let end = rest.windows(3).position(|part| part == b"`; ")?;
+                (&rest[..end], &rest[end + 3..])
+            }
+            None => (&[][..], info),
+        };
+        (Verb::of(text) == Verb::Other).then(|| Self {
+            default_schema: String::from_utf8_lossy(schema).replace("``", "`"),
+            text: text.to_vec(),
+        })
+    }
+}
+
+/// Returns the statements from `start` up to at least `end`. `None` means that any definition may have changed: the server cannot show
+/// the statements, there are too many, or `start` is not a position of this server.
+///
+/// # Errors
+/// Same as `EventListing::next_page_towards`.
+pub async fn between(
+    session: &mut Session,
+    start: &BinlogPosition,
+    end: &BinlogPosition,
+) -> Result<Option<Vec<LoggedDdl>>, Error> {
+    let mut listing = EventListing::from(start.clone());
+    let mut statements = Vec::new();
+    let mut bytes = 0;
+    while !listing.has_reached(end) {
+        let Some(events) = listing.next_page_towards(session, end).await? else {
+            return Ok(None);
+        };
+        for statement in events.iter().filter_map(LoggedEvent::statement).filter_map(LoggedDdl::read) {
+            bytes += statement.text.len();
+            statements.push(statement);
+        }
+        if bytes > STATEMENTS_BYTES_MAX {
+            return Ok(None);
+        }
+    }
+    Ok(is_at_or_after(end, start).then_some(statements))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(schema: &str, table: &str) -> TableName {
+        TableName::new(schema, table)
+    }
+
+    #[test]
+    fn names_resolve_in_default_schema() {
+        let alter = LoggedDdl::read(b"use `shop`; ALTER TABLE orders ADD c INT /* xid=7 */").unwrap();
+        assert!(alter.may_change([&table("shop", "orders")]));
+        assert!(!alter.may_change([&table("other", "orders")]) && !alter.may_change([&table("shop", "users")]));
+        let rename = LoggedDdl::read(b"RENAME TABLE `shop`.`new` TO `shop`.`orders`").unwrap();
+        assert!(rename.may_change([&table("shop", "orders")]));
+    }
+
+    #[test]
+    fn transaction_control_is_ignored() {
+        assert!(LoggedDdl::read(b"BEGIN").is_none() && LoggedDdl::read(b"use `shop`; SAVEPOINT `a`").is_none());
+    }
+}

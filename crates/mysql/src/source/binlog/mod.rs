@@ -1,0 +1,44 @@
+//! The binary log: from the server's bytes to transactions.
+
+pub mod assembler;
+pub mod byte_cursor;
+pub mod client_charset;
+pub mod delivery;
+mod details;
+pub mod dump_connection;
+pub mod dump_feed;
+pub mod dumps;
+pub mod event;
+pub mod extent;
+pub mod framer;
+#[doc(hidden)]
+pub mod fuzz_entry;
+mod ghost_rows;
+pub mod heartbeat;
+pub mod hidden_writes;
+pub mod history;
+pub mod listing;
+pub mod logged_ddl;
+mod mariadb;
+pub mod marks;
+pub mod offline;
+pub mod origin_mark;
+pub mod partial_image;
+pub mod payload;
+pub mod positions;
+pub mod prepared;
+pub mod prepared_search;
+pub mod query_session;
+pub mod reader;
+pub mod recording;
+pub mod router;
+pub mod rows_event;
+pub mod rows_head;
+pub mod scope;
+pub mod start_definitions;
+pub mod start_position;
+pub mod statement;
+pub mod subscription;
+pub mod system_zone;
+pub mod table_map;
+pub mod xid;

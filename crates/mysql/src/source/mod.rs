@@ -1,0 +1,8 @@
+//! Reads a source: its binlog, its table definitions and its existing rows.
+
+pub mod binlog;
+pub mod chunks;
+pub mod definitions;
+pub mod replica_set;
+pub mod session;
+pub mod tables;

@@ -1,0 +1,321 @@
+//! Reads chunks concurrently with the stream. Background tasks find the end of the next chunk and read the open chunk. Each task
+//! has its own connection.
+//!
+//! Driven by `interleave_stage`. Only `peer_replication::copy` knows the state of a chunk; this module only tracks which tables have a running
+//! task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are owned by this
+//! module and end with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Poll;
+use std::time::Duration;
+
+use peer_flow::join::unwrap_join;
+use peer_replication::copy::copy_state::CopyState;
+use peer_replication::copy::table_copy::CopyTable;
+use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::spec::CopySpec;
+use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use peer_schema::row::change::Key;
+use peer_schema::table::schema::SchemaId;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::error::Error;
+use crate::source::binlog::positions::binlog_end;
+use crate::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
+use crate::source::chunks::scan::ScanRequest;
+use crate::source::session::{self, check_server};
+use crate::stages::interleaver::Interleaver;
+
+/// Maximum bytes of a chunk when it is read. It may grow beyond this later, as the stream folds changes into it.
+const CHUNK_READ_MAX: u64 = 8 << 20;
+/// Pause before a table is read again after concurrent changes invalidated its chunk. It is multiplied by the number of retries.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+enum ReadResult {
+    /// The upper key of the next chunk. `None` if it goes to the end of the table.
+    Bound(Option<Key>),
+    Read(ReadOutcome),
+}
+
+#[derive(Debug)]
+struct FinishedRead {
+    table: SchemaId,
+    /// `None` after a scan, which has its own connections.
+    reader: Option<ChunkReader>,
+    answer: ReadResult,
+}
+
+#[derive(Debug)]
+struct FailedRead {
+    table: SchemaId,
+    error: Box<Error>,
+    /// The binlog position right after the failure. If a schema change caused the failure, that change appears before this
+    /// position. `None` if a schema change cannot be the cause.
+    explained_by: Option<BinlogPosition>,
+}
+
+#[derive(Debug)]
+pub struct ChunkTasks {
+    spec: DatabaseSpec,
+    source_uuid: String,
+    copy_spec: CopySpec,
+    /// The tables that have a running task. A table stays in this set from the search for a chunk's end until the read finishes,
+    /// even if the chunk is discarded earlier.
+    busy: BTreeSet<SchemaId>,
+    /// Upper keys of the chunks that are ready to be opened.
+    bounds: Vec<(SchemaId, Option<Key>)>,
+    /// The view and the pieces of each open scan. Dropping a receiver ends the scan.
+    scans: BTreeMap<SchemaId, mpsc::Receiver<ReadOutcome>>,
+    idle: Vec<ChunkReader>,
+    running: JoinSet<Result<FinishedRead, FailedRead>>,
+    /// Failures that may have been caused by a schema change. A failure becomes an error if the stream reaches the failure's
+    /// position without seeing a schema change.
+    doubts: Vec<(BinlogPosition, Error)>,
+}
+
+impl ChunkTasks {
+    pub fn new(spec: DatabaseSpec, source_uuid: String) -> Self {
+        Self {
+            spec,
+            source_uuid,
+            copy_spec: CopySpec::default(),
+            busy: BTreeSet::new(),
+            bounds: Vec::new(),
+            scans: BTreeMap::new(),
+            idle: Vec::new(),
+            running: JoinSet::new(),
+            doubts: Vec::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_copy_spec(self, copy_spec: CopySpec) -> Self {
+        Self { copy_spec, ..self }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Closes the connections that no task is using.
+    pub fn close_idle(&mut self) {
+        for reader in self.idle.drain(..) {
+            tokio::spawn(reader.close());
+        }
+    }
+
+    /// Advances the copy. Starts searching for the end of each table's next chunk, and opens and reads the chunks whose end is
+    /// known. Call it only between transactions.
+    pub fn start(&mut self, interleaver: &mut Interleaver) {
+        let copy = interleaver.copy();
+        let tables_max = usize::try_from(self.copy_spec.parallel).unwrap_or(usize::MAX);
+        let is_active = |id, table: &CopyTable| table.is_open() || self.busy.contains(&id);
+        let active: Vec<_> = copy.tables().filter(|(id, table)| is_active(*id, table)).collect();
+        let mut vacant = tables_max.saturating_sub(active.len());
+        // One scan runs at a time, because it needs four connections. The tables of a cycle must begin together.
+        let mut is_scanning = active.iter().any(|(_, table)| table.needs_scan());
+        for (id, table) in copy.tables().filter(|(_, table)| table.has_unread_rows()) {
+            let has_room = table.keeps_restarting() || vacant > 0 && !(is_scanning && table.needs_scan());
+            if has_room && !table.is_open() && !copy.is_held(id) && self.busy.insert(id) {
+                vacant = vacant.saturating_sub(1);
+                is_scanning |= table.needs_scan();
+                self.find_bound(id, table);
+            }
+        }
+        let bounded: Vec<SchemaId> = self.bounds.iter().map(|(id, _)| *id).collect();
+        let is_ready = |other: &SchemaId| bounded.contains(other) || copy.table(*other).is_some_and(CopyTable::is_open);
+        let is_due = |(id, _): &mut (SchemaId, _)| copy.scanned_together(*id).iter().all(is_ready);
+        for (id, high) in self.bounds.extract_if(.., is_due).collect::<Vec<_>>() {
+            self.read(id, high, interleaver);
+        }
+    }
+
+    fn find_bound(&mut self, id: SchemaId, table: &CopyTable) {
+        let schema = Some(table.schema().clone()).filter(|_| !table.is_read_whole());
+        let low = table.cursor().cloned();
+        let rows = table.chunk_rows(self.copy_spec.chunk_rows);
+        let delay = RETRY_DELAY.saturating_mul(table.retries()).min(RETRY_DELAY_MAX);
+        let reader = self.reader();
+        let thread_limit = self.copy_spec.max_threads_running;
+        self.spawn(id, async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            let mut reader = reader.open().await?;
+            reader.yield_to_load(thread_limit).await?;
+            let bound = match schema {
+                Some(schema) => reader.bound(&schema, low.as_ref(), rows).await?,
+                None => None,
+            };
+            Ok((Some(reader), ReadResult::Bound(bound)))
+        });
+    }
+
+    /// Opens the chunk that ends at `high`. The chunk is read once all transactions that the stream has already passed are
+    /// visible on the server.
+    fn read(&mut self, id: SchemaId, high: Option<Key>, interleaver: &mut Interleaver) {
+        let is_read_whole = interleaver.copy().table(id).is_some_and(CopyTable::is_read_whole);
+        let range = interleaver.open(id, high.filter(|_| !is_read_whole));
+        let table = interleaver.copy().table(id).expect("it was open a moment ago");
+        let after = table.required_position(interleaver.processed());
+        let schema = table.schema().clone();
+        if table.needs_scan() {
+            let is_locked = table.needs_lock() || !interleaver.copy().scanned_together(id).is_empty();
+            let request = ScanRequest {
+                source: self.spec.clone(),
+                source_uuid: self.source_uuid.clone(),
+                table: schema,
+                range,
+                after,
+                locked_tables: if is_locked {
+                    interleaver.copy().with_ancestors(id)
+                } else {
+                    Vec::new()
+                },
+            };
+            let (sender, receiver) = mpsc::channel(1);
+            self.scans.insert(id, receiver);
+            // If the chunk is still open when the scan ends, rows are missing.
+            return self.spawn(id, async move {
+                Box::pin(request.run(sender)).await?;
+                Ok((None, ReadResult::Read(ReadOutcome::Discarded)))
+            });
+        }
+        let reader = self.reader();
+        self.spawn(id, async move {
+            let mut reader = reader.open().await?;
+            reader.wait_for(&after).await?;
+            let outcome = reader.read(&schema, &range, CHUNK_READ_MAX).await?;
+            Ok((Some(reader), ReadResult::Read(outcome)))
+        });
+    }
+
+    /// Waits for the next task to end or a scan to deliver what its table awaits, or forever if none is running. Pieces are returned
+    /// only if `takes_pieces`. If the task read a chunk, returns the result, even if the chunk has been discarded meanwhile.
+    /// Otherwise returns `None`. Cancel-safe.
+    ///
+    /// # Errors
+    /// A connection failed or leads to a different server, or a scan that cannot resume was interrupted. The next stream resets
+    /// that table.
+    pub async fn next(&mut self, copy: &CopyState, takes_pieces: bool) -> Result<Option<(SchemaId, ReadOutcome)>, Error> {
+        self.scans.retain(|id, _| copy.table(*id).is_some_and(CopyTable::is_open));
+        let scans = &mut self.scans;
+        let delivered = std::future::poll_fn(|context| {
+            let is_awaited = |table: &CopyTable| table.needs_view() || takes_pieces && table.needs_piece();
+            for (id, scan) in scans.iter_mut().filter(|(id, _)| copy.table(**id).is_some_and(is_awaited)) {
+                if let Poll::Ready(Some(outcome)) = scan.poll_recv(context) {
+                    return Poll::Ready((*id, outcome));
+                }
+            }
+            Poll::Pending
+        });
+        // Tasks are cancelled only when `self` is dropped. A task's panic is propagated here.
+        let ended = tokio::select! {
+            delivered = delivered => return Ok(Some(delivered)),
+            Some(ended) = self.running.join_next() => unwrap_join(ended),
+        };
+        let can_resume = |id| !copy.table(id).is_some_and(CopyTable::is_partly_emitted);
+        let done = match ended {
+            Ok(done) if can_resume(done.table) => done,
+            Ok(_) => {
+                let reason = "the read of a table without a key gave way to another session, and must begin again";
+                return Err(Error::lost(address(&self.spec), reason));
+            }
+            Err(FailedRead {
+                table,
+                error,
+                explained_by: Some(position),
+            }) if can_resume(table) => {
+                // Leave the table marked as busy, so that no further chunk of it is read.
+                self.doubts.push((position, *error));
+                return Ok(Some((table, ReadOutcome::Discarded)));
+            }
+            Err(failed) => return Err(*failed.error),
+        };
+        self.idle.extend(done.reader);
+        match done.answer {
+            ReadResult::Bound(high) => {
+                self.bounds.push((done.table, high));
+                Ok(None)
+            }
+            ReadResult::Read(outcome) => {
+                self.busy.remove(&done.table);
+                Ok(Some((done.table, outcome)))
+            }
+        }
+    }
+
+    /// Records that the stream has reached `at` without a schema change.
+    ///
+    /// # Errors
+    /// Returns an earlier read failure once it is clear that no schema change caused it.
+    pub fn check_failed_reads(&mut self, at: &BinlogPosition) -> Result<(), Error> {
+        match self.doubts.iter().position(|(position, _)| is_at_or_after(at, position)) {
+            Some(index) => Err(self.doubts.swap_remove(index).1),
+            None => Ok(()),
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        table: SchemaId,
+        work: impl Future<Output = Result<(Option<ChunkReader>, ReadResult), Error>> + Send + 'static,
+    ) {
+        let spec = self.spec.clone();
+        self.running.spawn(async move {
+            match work.await {
+                Ok((reader, answer)) => Ok(FinishedRead { table, reader, answer }),
+                Err(error) => Err(FailedRead {
+                    table,
+                    explained_by: binlog_end_after(&error, &spec).await,
+                    error: Box::new(error),
+                }),
+            }
+        });
+    }
+
+    fn reader(&mut self) -> LazyReader {
+        match self.idle.pop() {
+            Some(reader) => LazyReader::Open(Box::new(reader)),
+            None => LazyReader::Closed {
+                spec: self.spec.clone(),
+                source_uuid: self.source_uuid.clone(),
+            },
+        }
+    }
+}
+
+/// An open connection, or the parameters for opening one inside a task.
+enum LazyReader {
+    Open(Box<ChunkReader>),
+    Closed { spec: DatabaseSpec, source_uuid: String },
+}
+
+impl LazyReader {
+    async fn open(self) -> Result<ChunkReader, Error> {
+        match self {
+            Self::Open(reader) => Ok(*reader),
+            Self::Closed { spec, source_uuid } => {
+                let reader = ChunkReader::open(&spec).await?;
+                check_server(reader.address(), reader.server_uuid(), &source_uuid)?;
+                Ok(reader)
+            }
+        }
+    }
+}
+
+/// Returns the current end of the binlog if the error is permanent, because a schema change before that position may explain the
+/// error. Returns `None` for a transient error.
+async fn binlog_end_after(error: &Error, spec: &DatabaseSpec) -> Option<BinlogPosition> {
+    if error.disposition() != Disposition::Fatal {
+        return None;
+    }
+    let mut session = session::connect(spec).await.ok()?;
+    let end = binlog_end(&mut session).await.ok();
+    session.close().await;
+    end
+}

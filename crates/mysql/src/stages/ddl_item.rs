@@ -1,0 +1,136 @@
+//! Completes a schema change with information that the binlog lacks. Most statements need no query to the source.
+//!
+//! A table that enters the job from outside is given the definition that it currently has on the source, which may be newer than
+//! the statement. The source's executed GTID set is recorded with the definition. The stream skips changes to the table from
+//! transactions in that set, because the copy includes them.
+
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::spec::JobSpec;
+use peer_replication::redactable;
+use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::stream::origin::Origin;
+use peer_replication::stream::schema_change::{Ddl, DdlStep, Replacement};
+use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::schema::TableSchema;
+
+use crate::error::Error;
+use crate::meta_schema;
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::source::binlog::positions;
+use crate::source::session::{self, check_server};
+use crate::source::{definitions, tables};
+
+/// Fills in what the binlog lacks: the definitions of tables that enter the job, and the schema's collation if it is unknown.
+/// Steps that create peer's own tables are discarded.
+///
+/// # Errors
+/// The source is unreachable, its address now leads to a different server, or the table cannot be replicated.
+pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
+    let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
+    let schema = ddl.defined_table().map(|table| table.schema.clone());
+    let is_new_schema = schema
+        .as_ref()
+        .is_some_and(|schema| tables.iter().all(|table| table.name.schema != *schema));
+    let lacks_collation = schema.is_some() && ddl.schema_collation.is_none();
+    if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation {
+        return Ok(());
+    }
+    let mut session = session_after(ddl, spec, source_uuid).await?;
+    if let Some(schema) = schema.filter(|_| is_new_schema || lacks_collation) {
+        if is_own_schema(&mut session, spec, ddl, &schema).await? {
+            ddl.steps.clear();
+        } else if lacks_collation {
+            ddl.schema_collation = tables::schema_collations(&mut session).await?.remove(&schema);
+        }
+    }
+    let found = ddl.excerpt();
+    for step in &mut ddl.steps {
+        if let DdlStep::Replace { table, by: by @ None } = step {
+            let looked_up = look_up(&mut session, spec, table, ddl.gtid.source.form()).await;
+            *by = looked_up
+                .map_err(|error| refused(error, &ddl.gtid.to_string(), &found))?
+                .map(Box::new);
+        }
+    }
+    session.close().await;
+    Ok(())
+}
+
+/// Discards a statement's origin comment unless it is signed by a job that writes to the source. The signature is required
+/// because any user can write such a comment.
+pub async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result<(), Error> {
+    const NO_META_SCHEMA: [u16; 2] = [1049, 1146];
+    let claimed = std::mem::take(&mut ddl.origin);
+    if claimed.is_local() || !spec.has_loop_guard() {
+        return Ok(());
+    }
+    let mut session = session::connect(&spec.source.endpoint).await?;
+    let fence = quote::qualified(spec.sink.meta_schema(), "fence");
+    let instances = match session.rows::<String>(format!("SELECT job_instance_id FROM {fence}")).await {
+        Err(error) if error.server_code().is_some_and(|code| NO_META_SCHEMA.contains(&code)) => Vec::new(),
+        instances => instances?,
+    };
+    session.close().await;
+    if instances.iter().any(|instance| Origin::key_of(instance) == claimed.key()) {
+        ddl.origin = claimed.signed("");
+    }
+    Ok(())
+}
+
+/// Whether a schema holds the meta tables of another job that writes to this source. Names are checked too, because the scratch
+/// schema of `peer check` may already have been dropped.
+async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema: &str) -> Result<bool, Error> {
+    let is_mark = ddl.defined_table().is_some_and(meta_schema::is_shadow_mark);
+    Ok(is_mark
+        || ProtectedSchemas::for_job(spec.sink.meta_schema()).contains(schema)
+        || tables::is_meta_schema(session, schema).await?)
+}
+
+/// Returns a session on the source, after waiting until the schema change is visible there.
+pub(super) async fn session_after(ddl: &Ddl, spec: &JobSpec, source_uuid: &str) -> Result<Session, Error> {
+    let mut session = session::connect(&spec.source.endpoint).await?;
+    check_server(session.address(), session.server_uuid(), source_uuid)?;
+    positions::require_visible(&mut session, &TransactionSet::from_iter([ddl.gtid.clone()])).await?;
+    Ok(session)
+}
+
+async fn look_up(
+    session: &mut Session,
+    spec: &JobSpec,
+    name: &TableName,
+    form: PositionForm,
+) -> Result<Option<Replacement>, Error> {
+    let found = definitions::read_one(session, spec, name, form).await?;
+    let Some(table) = found.tables.into_iter().next() else {
+        return Ok(None);
+    };
+    Ok(Some(Replacement {
+        table,
+        since: found.executed,
+        rows_estimate: inspect::row_estimates(session, std::slice::from_ref(name))
+            .await?
+            .pop()
+            .flatten(),
+    }))
+}
+
+/// Attributes the error for an unreplicable table to the statement that brought the table into the job.
+fn refused(error: Error, gtid: &str, statement: &Redactable) -> Error {
+    match error {
+        Error::Unsuitable {
+            object,
+            found,
+            expected,
+            fix,
+        } => Error::NotReplicable {
+            gtid: gtid.to_owned(),
+            found: redactable!("`{}`, which brings {object} into the job with {}", statement, found),
+            expected,
+            fix: fix.into(),
+        },
+        other => other,
+    }
+}

@@ -1,0 +1,62 @@
+//! Turns the polls of a shared source into one job's heartbeats. The sink relies on these to report that the job is up to date. They
+//! are therefore sent only while the server has lost no transactions, its binary log is complete, and its address still leads to
+//! the same server (docs/algorithms/evidence.md).
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use peer_flow::source::channels::SourceHeartbeat;
+use peer_replication::job::database::address;
+use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::stream::transaction_set::PositionForm;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::credentials;
+use crate::error::Error;
+use crate::session::Session;
+use crate::source::binlog::heartbeat;
+use crate::stages::shared_source::SharedSource;
+
+/// Publishes the first heartbeat from `session`. The returned future publishes one for each later poll, until the server does not
+/// answer or the stream can no longer be trusted.
+pub(super) async fn start(
+    session: &mut Session,
+    source: Arc<SharedSource>,
+    spec: JobSpec,
+    form: PositionForm,
+    out: watch::Sender<SourceHeartbeat>,
+) -> Result<impl Future<Output = Result<Infallible, Error>> + use<>, Error> {
+    if spec.has_loop_guard() {
+        source.cover_loop_guard();
+    }
+    out.send_replace(heartbeat::read(session, form).await?);
+    let mut polled_at = Instant::now();
+    Ok(async move {
+        loop {
+            let poll = source.poll_after(polled_at).await?;
+            polled_at = poll.began_at;
+            if let Some(coverage) = &poll.coverage {
+                credentials::permit(&spec, Task::Source)?;
+                coverage.require(&spec)?;
+            }
+            if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {
+                return Err(moved_backwards(&spec));
+            }
+            out.send_replace(poll.heartbeat.clone());
+        }
+    })
+}
+
+fn moved_backwards(spec: &JobSpec) -> Error {
+    Error::Failover {
+        found: format!(
+            "the position of {} has moved backwards, so its binary log was reset or the server was replaced",
+            address(&spec.source.endpoint)
+        )
+        .into(),
+        fix: "wait for the job to reconnect. The job stops if the server's history no longer matches the transactions that were \
+             already applied"
+            .into(),
+    }
+}

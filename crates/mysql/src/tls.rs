@@ -1,0 +1,98 @@
+//! TLS for database connections: whether a job uses it, and how the server's identity is verified.
+//!
+//! `preferred` and `required` accept any certificate: they encrypt, but do not prevent a man-in-the-middle attack. `verify-ca`
+//! checks the issuer (MySQL's own certificates name no host), and `verify-identity` also checks the host. A pinned certificate
+//! needs no further check.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_replication::job::database::{DatabaseSpec, TlsMode};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+
+use crate::error::Error;
+
+/// The address of each server that has offered TLS to this process. It grows by one entry per database that a job uses.
+static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Decides whether a connection switches to TLS. `preferred` allows an unencrypted connection only if the server has never
+/// offered TLS to this process. Otherwise an attacker could strip the offer and read all later traffic.
+pub fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
+    let address = address.to_owned();
+    let mut offered = OFFERED.lock();
+    match spec.tls {
+        TlsMode::Disabled => Ok(false),
+        _ if is_offered => {
+            offered.insert(address);
+            Ok(true)
+        }
+        TlsMode::Preferred if !offered.contains(&address) => Ok(false),
+        TlsMode::Preferred => Err(Error::TlsWithdrawn { address }),
+        _ => Err(Error::TlsNotOffered { address }),
+    }
+}
+
+/// Checks that one of `roots` has issued the first certificate of `chain` for `name`, and that the certificate is valid now.
+/// The error is the reason why not.
+pub fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &str) -> Result<(), String> {
+    let (certificate, intermediates) = chain.split_first().ok_or("the server does not offer TLS")?;
+    let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
+    CertificateVerifier::new(CertificatePolicy::Signed(roots, NameCheck::Host), None)
+        .verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now())
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+/// Builds the TLS client configuration. `identity` is a client certificate with its private key, as PEM.
+pub fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<ClientConfig>, Error> {
+    let impossible = |reason: String| Error::Tls {
+        address: format!("{}:{}", spec.host, spec.port),
+        reason,
+    };
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let roots = || roots(spec.tls_ca.as_deref()).map_err(impossible);
+    let policy = match (&spec.tls_certificate, spec.tls) {
+        (Some(pinned), _) => CertificatePolicy::Pinned(pinned.clone()),
+        (None, TlsMode::Disabled | TlsMode::Preferred | TlsMode::Required) => CertificatePolicy::Any,
+        (None, TlsMode::VerifyCa) => CertificatePolicy::Signed(roots()?, NameCheck::Any),
+        (None, TlsMode::VerifyIdentity) => CertificatePolicy::Signed(roots()?, NameCheck::Host),
+    };
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| impossible(error.to_string()))?
+        .dangerous()
+        .with_custom_certificate_verifier(CertificateVerifier::new(policy, None));
+    let Some(pem) = identity.map(str::as_bytes) else {
+        return Ok(Arc::new(config.with_no_client_auth()));
+    };
+    let unusable = |error: &dyn std::fmt::Display| impossible(format!("the client certificate cannot be used: {error}"));
+    let chain = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<_, _>>()
+        .map_err(|error| unusable(&error))?;
+    let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable(&error))?;
+    config
+        .with_client_auth_cert(chain, key)
+        .map(Arc::new)
+        .map_err(|error| unusable(&error))
+}
+
+fn roots(pem: Option<&str>) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    let Some(pem) = pem else {
+        roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        return Ok(roots);
+    };
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        let certificate = certificate.map_err(|error| format!("`ca` cannot be read: {error}"))?;
+        roots.add(certificate).map_err(|error| format!("`ca`: {error}"))?;
+    }
+    if roots.is_empty() {
+        return Err("`ca` contains no certificate".to_owned());
+    }
+    Ok(roots)
+}

@@ -1,0 +1,36 @@
+//! The limits on reading a table for a comparison, and the errors for exceeding them.
+
+use std::time::Duration;
+
+use peer_schema::table::schema::TableSchema;
+
+use crate::error::Error;
+use crate::source::chunks::chunk_reader::ChunkReader;
+
+/// How long reads may keep backing off for other users of a table before the request fails.
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Pause after a read has backed off for other users (an estimate).
+pub(super) const YIELD_DELAY: Duration = Duration::from_millis(200);
+
+/// Maximum groups of identical rows listed for a keyless table, so that the answer fits in one message.
+pub(super) const GROUPS_MAX: usize = 8000;
+
+pub(super) const BUCKET_DIGITS: usize = 3;
+
+pub(super) fn yield_timeout(reader: &ChunkReader) -> Error {
+    Error::timed_out(
+        reader.address(),
+        "a verify query, which repeatedly yielded to other sessions that use the table",
+        WAIT_TIMEOUT,
+    )
+}
+
+pub(super) fn too_many_differences(table: &TableSchema) -> Error {
+    Error::Unsuitable {
+        object: format!("table {}", table.name),
+        found: "too many differences to list for a table without a key".into(),
+        expected: "a key to identify the differing rows".into(),
+        fix: "run `peer resync` for the table, because the source and the target differ".into(),
+    }
+}

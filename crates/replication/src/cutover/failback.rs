@@ -1,0 +1,42 @@
+//! The failback job keeps the old source up to date after a cut-over, so that applications can return to it.
+
+use std::collections::BTreeMap;
+use std::mem::swap;
+
+use crate::ids::JobName;
+use crate::job::spec::{ExistingTable, JobSpec, StartPoint};
+use crate::scope::rule::TableRule;
+
+const SUFFIX: &str = "-back";
+
+/// Returns the name of the failback job: `orders-back` for `orders`, and vice versa.
+pub fn failback_name(job: &JobName) -> JobName {
+    JobName(
+        job.0
+            .strip_suffix(SUFFIX)
+            .map_or_else(|| format!("{:.59}{SUFFIX}", job.0), str::to_owned),
+    )
+}
+
+/// Returns the job with source and target swapped. Each server keeps its account and placement rules.
+pub fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
+    let mut back = JobSpec {
+        name: failback_name(&spec.name),
+        resyncs: BTreeMap::new(),
+        imported: None,
+        ..spec.clone()
+    };
+    swap(&mut back.source.endpoint, back.sink.endpoint_mut());
+    swap(&mut back.source.constraints, &mut back.sink.constraints);
+    swap(&mut back.source.preferences, &mut back.sink.preferences);
+    (back.source.start, back.source.standbys) = (start, Vec::new());
+    if let Some(sink) = back.sink.as_mysql_mut() {
+        sink.existing_table = ExistingTable::Empty;
+    }
+    back
+}
+
+/// Whether the job replicates its tables unchanged: with the same names, all columns, and exactly the same rows.
+pub fn is_reversible(spec: &JobSpec) -> bool {
+    spec.selection.skip.is_empty() && spec.selection.rules.iter().all(TableRule::is_plain)
+}

@@ -1,0 +1,411 @@
+//! Everything that `peer copy` or `peer switch --objects` is asked to copy, and what became of each item
+//! (docs/guides/copy.md#inventory).
+//!
+//! An item counts as verified only if a step says so, so an item that no step handles fails the command.
+
+use std::fmt;
+use std::str::FromStr;
+
+use itertools::Itertools;
+use peer_schema::printable::{abbreviated_list, one_line};
+use serde::Serialize;
+
+use crate::cutover::server_command::{ObjectKind, ServerObject};
+use crate::text::glob::matches_glob;
+
+/// The name of an item that stands for objects that the account cannot list.
+pub const UNLISTED: &str = "*";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display, strum::EnumString)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum ItemKind {
+    Schema,
+    Table,
+    /// A table's next `AUTO_INCREMENT` value.
+    Counter,
+    Sequence,
+    View,
+    Function,
+    Procedure,
+    /// MariaDB only.
+    Package,
+    Trigger,
+    Event,
+    Account,
+}
+
+impl From<ObjectKind> for ItemKind {
+    fn from(kind: ObjectKind) -> Self {
+        match kind {
+            ObjectKind::Function => Self::Function,
+            ObjectKind::Procedure => Self::Procedure,
+            ObjectKind::View => Self::View,
+            ObjectKind::User => Self::Account,
+            ObjectKind::Event => Self::Event,
+            ObjectKind::Trigger => Self::Trigger,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct ItemName {
+    pub kind: ItemKind,
+    /// The schema on the source; empty for an account.
+    pub schema: String,
+    /// Empty for a schema, and `user@host` for an account.
+    pub name: String,
+}
+
+impl ItemName {
+    pub fn new(kind: ItemKind, schema: &str, name: &str) -> Self {
+        Self {
+            kind,
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the value of `--exclude` that names this item.
+    pub fn pattern(&self) -> String {
+        format!("{}:{}", self.kind, self.qualified())
+    }
+
+    /// Whether this stands for objects that the account cannot list.
+    pub fn is_unlisted(&self) -> bool {
+        self.name == UNLISTED || self.schema == UNLISTED
+    }
+
+    fn qualified(&self) -> String {
+        let parts = [&self.schema, &self.name].into_iter().filter(|part| !part.is_empty());
+        parts.map(|part| one_line(part)).collect::<Vec<_>>().join(".")
+    }
+}
+
+impl From<&ServerObject> for ItemName {
+    fn from(object: &ServerObject) -> Self {
+        match object.kind {
+            ObjectKind::User => Self::new(ItemKind::Account, "", &format!("{}@{}", object.name, object.scope)),
+            kind => Self::new(kind.into(), &object.scope, &object.name),
+        }
+    }
+}
+
+impl fmt::Display for ItemName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.qualified())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ItemOutcome {
+    /// No step has handled the item yet.
+    Pending,
+    Verified,
+    Excluded,
+    Failed,
+}
+
+/// A remark on a verified item, which may be empty, or the reason for the item's failure.
+pub type ItemResult = Result<String, String>;
+
+/// Returns the result for a view or a stored program that the target has.
+pub fn definition_result(is_same: bool) -> ItemResult {
+    if is_same {
+        return Ok(String::new());
+    }
+    let reason = "the target has a different definition, sql_mode or time zone under this name, as SHOW CREATE reveals; to copy the \
+        source's definition, drop the object on the target first";
+    Err(reason.to_owned())
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct InventoryItem {
+    #[serde(flatten)]
+    pub name: ItemName,
+    pub outcome: ItemOutcome,
+    /// Why the item failed, or how it differs from the source's; may be empty.
+    pub detail: String,
+}
+
+/// A value of `--include` or `--exclude`: `[KIND:]SCHEMA[.NAME]`, with the wildcards `*` and `?`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ItemPattern {
+    text: String,
+    kind: Option<ItemKind>,
+    schema: String,
+    name: String,
+}
+
+impl ItemPattern {
+    /// Parses a pattern. If only `schema` is copied, the pattern may omit it.
+    pub fn new(text: &str, schema: Option<&str>) -> Self {
+        let prefixed = text.split_once(':');
+        let prefixed = prefixed.and_then(|(kind, rest)| Some((ItemKind::from_str(kind).ok()?, rest)));
+        let (kind, rest) = prefixed.map_or((None, text), |(kind, rest)| (Some(kind), rest));
+        let (schema, name) = match (kind, schema) {
+            (Some(ItemKind::Account), _) => ("", rest),
+            (Some(ItemKind::Schema), _) => (rest, "*"),
+            (_, Some(schema)) => {
+                let unqualified = [schema, "*"]
+                    .into_iter()
+                    .find_map(|own| rest.strip_prefix(own)?.strip_prefix('.'));
+                (schema, unqualified.unwrap_or(rest))
+            }
+            (_, None) => rest.split_once('.').unwrap_or((rest, "*")),
+        };
+        Self {
+            text: text.to_owned(),
+            // A schema stands for everything in it.
+            kind: kind.filter(|kind| *kind != ItemKind::Schema),
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the patterns for the schema and the table, if this pattern can match tables.
+    pub fn for_tables(&self) -> Option<(&str, &str)> {
+        self.applies_to(ItemKind::Table).then_some((&self.schema, &self.name))
+    }
+
+    fn applies_to(&self, kind: ItemKind) -> bool {
+        self.kind.map_or(kind != ItemKind::Account, |own| own == kind)
+    }
+
+    pub fn matches(&self, item: &ItemName) -> bool {
+        self.applies_to(item.kind) && matches_glob(&self.schema, &item.schema) && matches_glob(&self.name, &item.name)
+    }
+}
+
+pub fn has_wildcard(glob: &str) -> bool {
+    glob.contains(['*', '?'])
+}
+
+/// The user's choice of items. Without an include, everything is included.
+#[derive(Clone, Debug, Default)]
+pub struct ItemFilter {
+    pub includes: Vec<ItemPattern>,
+    pub excludes: Vec<ItemPattern>,
+}
+
+impl ItemFilter {
+    pub fn excluding(patterns: &[String]) -> Self {
+        Self {
+            includes: Vec::new(),
+            excludes: patterns.iter().map(|text| ItemPattern::new(text, None)).collect(),
+        }
+    }
+
+    /// Returns the includes that restrict items of this kind. Accounts are chosen separately from everything else.
+    pub fn includes_for(&self, kind: ItemKind) -> Vec<&ItemPattern> {
+        let is_relevant = |pattern: &&ItemPattern| (pattern.kind == Some(ItemKind::Account)) == (kind == ItemKind::Account);
+        self.includes.iter().filter(is_relevant).collect()
+    }
+
+    /// Whether the item is to be copied. `table` is the table that a trigger or a counter belongs to.
+    pub fn selects(&self, item: &ItemName, table: Option<&str>) -> bool {
+        if self.excludes.iter().any(|pattern| pattern.matches(item)) {
+            return false;
+        }
+        if let Some(table) = table {
+            return self.selects(&ItemName::new(ItemKind::Table, &item.schema, table), None);
+        }
+        let includes = self.includes_for(item.kind);
+        let may_match = |pattern: &&ItemPattern| match item.kind {
+            ItemKind::Schema if item.schema == UNLISTED => has_wildcard(&pattern.schema),
+            ItemKind::Table if item.name == UNLISTED && !has_wildcard(&pattern.name) => false,
+            ItemKind::Schema => matches_glob(&pattern.schema, &item.schema),
+            kind if item.name == UNLISTED => {
+                let chosen_as = if kind == ItemKind::Trigger { ItemKind::Table } else { kind };
+                pattern.applies_to(chosen_as) && matches_glob(&pattern.schema, &item.schema)
+            }
+            _ => pattern.matches(item),
+        };
+        includes.is_empty() || includes.iter().any(may_match)
+    }
+
+    /// Returns the patterns that are probably mistakes: an include that selects nothing, and an exclude that matches nothing. An
+    /// exclude with a wildcard may be a precaution.
+    pub fn unmatched(&self, inventory: &Inventory) -> Vec<&str> {
+        let selects_nothing = |pattern: &&ItemPattern| !inventory.selected().any(|item| pattern.matches(item));
+        let matches_nothing = |pattern: &&ItemPattern| {
+            !has_wildcard(&pattern.text) && !inventory.items.iter().any(|item| pattern.matches(&item.name))
+        };
+        let includes = self.includes.iter().filter(selects_nothing);
+        let unmatched = includes.chain(self.excludes.iter().filter(matches_nothing));
+        unmatched.map(|pattern| pattern.text.as_str()).collect()
+    }
+}
+
+/// The items in order of kind and name.
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(transparent)]
+pub struct Inventory {
+    items: Vec<InventoryItem>,
+}
+
+impl Inventory {
+    /// `listed` has each item with the table that it belongs to, if any.
+    pub fn new<'a>(listed: impl IntoIterator<Item = (ItemName, Option<&'a str>)>, filter: &ItemFilter) -> Self {
+        let item = |(name, table)| InventoryItem {
+            outcome: if filter.selects(&name, table) {
+                ItemOutcome::Pending
+            } else {
+                ItemOutcome::Excluded
+            },
+            name,
+            detail: String::new(),
+        };
+        let mut items: Vec<InventoryItem> = listed.into_iter().map(item).collect();
+        items.sort_by(|one, other| one.name.cmp(&other.name));
+        items.dedup();
+        Self { items }
+    }
+
+    pub fn of_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObject>, filter: &ItemFilter) -> Self {
+        Self::new(objects.into_iter().map(|object| (object.into(), None)), filter)
+    }
+
+    pub fn items(&self) -> &[InventoryItem] {
+        &self.items
+    }
+
+    pub fn with_outcome(&self, outcome: ItemOutcome) -> impl Iterator<Item = &InventoryItem> {
+        self.items.iter().filter(move |item| item.outcome == outcome)
+    }
+
+    /// Returns the names of all items that are not excluded.
+    pub fn selected(&self) -> impl Iterator<Item = &ItemName> {
+        let selected = self.items.iter().filter(|item| item.outcome != ItemOutcome::Excluded);
+        selected.map(|item| &item.name)
+    }
+
+    pub fn pending(&self, kind: ItemKind) -> Vec<ItemName> {
+        let names = self.with_outcome(ItemOutcome::Pending).map(|item| &item.name);
+        names.filter(|name| name.kind == kind).cloned().collect()
+    }
+
+    pub fn is_pending(&self, name: &ItemName) -> bool {
+        self.position(name)
+            .is_some_and(|at| self.items[at].outcome == ItemOutcome::Pending)
+    }
+
+    fn position(&self, name: &ItemName) -> Option<usize> {
+        self.items.binary_search_by(|item| item.name.cmp(name)).ok()
+    }
+
+    /// Does nothing unless the item is pending.
+    pub fn record(&mut self, name: &ItemName, result: ItemResult) {
+        let Some(at) = self.position(name).filter(|_| self.is_pending(name)) else {
+            return;
+        };
+        let item = &mut self.items[at];
+        (item.outcome, item.detail) = match result {
+            Ok(remark) => (ItemOutcome::Verified, remark),
+            Err(reason) => (ItemOutcome::Failed, reason),
+        };
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.with_outcome(ItemOutcome::Failed).next().is_some()
+    }
+
+    /// Fails every item that is still pending.
+    pub fn close(&mut self, reason: &str) {
+        for item in self.items.iter_mut().filter(|item| item.outcome == ItemOutcome::Pending) {
+            (item.outcome, item.detail) = (ItemOutcome::Failed, reason.to_owned());
+        }
+    }
+
+    /// Returns one sentence for each distinct detail of the items with this outcome.
+    pub fn details(&self, outcome: ItemOutcome) -> Vec<String> {
+        let items = self.with_outcome(outcome).filter(|item| !item.detail.is_empty());
+        let groups = items.into_group_map_by(|item| &item.detail).into_iter();
+        let sentence = |(detail, items): (&String, Vec<&InventoryItem>)| {
+            let names: Vec<String> = items.iter().map(|item| item.name.to_string()).collect();
+            let names = abbreviated_list(&names);
+            match outcome {
+                ItemOutcome::Verified => format!("Note: {names}: {detail}."),
+                _ => format!("Not verified: {names}: {}.", detail.trim_end_matches('.')),
+            }
+        };
+        groups.sorted_by_key(|(_, items)| &items[0].name).map(sentence).collect()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        let is_settled = |item: &InventoryItem| matches!(item.outcome, ItemOutcome::Verified | ItemOutcome::Excluded);
+        self.items.iter().all(is_settled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inventory(includes: &[&str], excludes: &[&str], schema: Option<&str>) -> (Inventory, ItemFilter) {
+        let patterns = |texts: &[&str]| texts.iter().map(|text| ItemPattern::new(text, schema)).collect();
+        let filter = ItemFilter {
+            includes: patterns(includes),
+            excludes: patterns(excludes),
+        };
+        let listed = [
+            (ItemName::new(ItemKind::Schema, "shop", ""), None),
+            (ItemName::new(ItemKind::Table, "shop", "log"), None),
+            (ItemName::new(ItemKind::Table, "shop", "orders"), None),
+            (ItemName::new(ItemKind::Trigger, "shop", "audit"), Some("orders")),
+            (ItemName::new(ItemKind::Event, "shop", UNLISTED), None),
+            (ItemName::new(ItemKind::Account, "", "web@%"), None),
+        ];
+        (Inventory::new(listed, &filter), filter)
+    }
+
+    fn excluded(includes: &[&str], excludes: &[&str], schema: Option<&str>) -> String {
+        let (inventory, _) = inventory(includes, excludes, schema);
+        let names = inventory.with_outcome(ItemOutcome::Excluded).map(|item| item.name.pattern());
+        names.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn trigger_follows_its_table() {
+        assert_eq!(
+            excluded(&[], &["orders"], Some("shop")),
+            "table:shop.orders trigger:shop.audit"
+        );
+        assert_eq!(excluded(&["shop.orders"], &[], Some("shop")), "table:shop.log");
+        assert_eq!(excluded(&[], &["trigger:*"], None), "trigger:shop.audit");
+    }
+
+    #[test]
+    fn unlisted_objects_must_be_excluded_explicitly() {
+        assert_eq!(excluded(&[], &["event:shop.nightly"], None), "");
+        assert_eq!(excluded(&[], &["event:shop.*"], None), "event:shop.*");
+        assert_eq!(excluded(&["table:shop.*"], &[], None), "event:shop.*");
+    }
+
+    #[test]
+    fn accounts_are_chosen_separately() {
+        assert_eq!(excluded(&["account:ops@*"], &[], None), "account:web@%");
+        assert!(!excluded(&[], &["*"], None).contains("account"));
+    }
+
+    #[test]
+    fn misspelled_pattern_is_reported() {
+        let (inventory, filter) = inventory(&["shop"], &["shop.lgo", "tmp_*"], None);
+        assert_eq!(filter.unmatched(&inventory), ["shop.lgo"]);
+    }
+
+    #[test]
+    fn trigger_cannot_be_included_without_its_table() {
+        let (inventory, filter) = inventory(&["trigger:shop.audit"], &[], None);
+        assert_eq!(filter.unmatched(&inventory), ["trigger:shop.audit"]);
+    }
+
+    #[test]
+    fn unhandled_item_prevents_completion() {
+        let (mut inventory, _) = inventory(&[], &["shop"], None);
+        assert!(!inventory.is_complete());
+        inventory.record(&ItemName::new(ItemKind::Account, "", "web@%"), Ok(String::new()));
+        assert!(inventory.is_complete());
+    }
+}

@@ -1,0 +1,317 @@
+//! Keeps a schema change from moving the values of a masked column to a name that has no mask
+//! (docs/algorithms/transforms.md#guard).
+//!
+//! The source task calls this before it sends a new definition, so no row is read under a definition that was refused.
+
+use itertools::Itertools;
+use peer_schema::definition::TableDefinition;
+use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::table::compatibility::can_store;
+use peer_schema::table::schema::{Column, TableSchema};
+
+use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::fault::Fault;
+use crate::scope::pattern::NamePattern;
+use crate::scope::selection::blame_former_masks;
+use crate::scope::selector::TableSelector;
+use crate::scope::table_map::with_map;
+use crate::stream::schema_change::{Ddl, DdlStep};
+use crate::stream::scope_change::ScopeChange;
+
+const APPLY_UPDATE: &str = "run `peer submit --update FILE` and `peer restart JOB`";
+
+/// Checks a resolved schema change. `tables` are the job's tables before it.
+///
+/// # Errors
+/// A column that the job would send unmasked may hold the values of a masked column.
+pub fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+    check_steps(ddl, tables, wanted).map_err(|fault| match fault.code {
+        ErrorCode::MaskAtRisk if !wanted.selection.former.is_empty() => blame_former_masks(fault),
+        _ => fault,
+    })
+}
+
+fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+    let known = |name: &TableName| tables.iter().find(|table| table.name == *name);
+    let mapped = || match ddl.resolved_table().map(|table| with_map(table.clone(), wanted, &[])) {
+        // The sink reports any other fault, because it may skip the statement.
+        Some(Err(faults)) => match faults.into_iter().find(|fault| fault.code == ErrorCode::InvalidTransform) {
+            Some(fault) if !wanted.selection.former.is_empty() => Err(fault),
+            Some(fault) => Err(Fault {
+                fix: fault.fix.map(|fix| {
+                    format!(
+                        "{fix}, then {APPLY_UPDATE}. If the entry already fits the source's current table, run `peer resync JOB`"
+                    )
+                }),
+                ..fault
+            }),
+            None => Ok(None),
+        },
+        mapped => Ok(mapped.and_then(Result::ok)),
+    };
+    for step in &ddl.steps {
+        match step {
+            DdlStep::Execute { table } | DdlStep::Swap { table, .. } => {
+                if let Some((before, after)) = known(table).zip(mapped()?) {
+                    check_altered(before, &after, &ddl.intent, matches!(step, DdlStep::Swap { .. }))?;
+                }
+            }
+            DdlStep::Create { .. } => mapped()?.map_or(Ok(()), |new| check_new(&new, tables, wanted))?,
+            DdlStep::Exchange { table, with, .. } => {
+                if let Some((one, other)) = known(table).zip(known(with)) {
+                    check_replaced(one, other)?;
+                    check_replaced(other, one)?;
+                }
+            }
+            // A table that is renamed to match another rule is dropped and looked up again.
+            DdlStep::Replace { by: Some(by), table } => {
+                let former = ddl.steps.iter().flat_map(|other| match other {
+                    DdlStep::Drop { table } => vec![table],
+                    DdlStep::Rename { moved, .. } => {
+                        let moved = moved.iter().filter(|(_, to)| to.as_ref() == Some(table));
+                        moved.map(|(from, _)| from).collect()
+                    }
+                    _ => Vec::new(),
+                });
+                for before in former.chain([table]).filter_map(known) {
+                    check_replaced(before, &by.table)?;
+                }
+                if known(table).is_none() {
+                    check_new(&by.table, tables, wanted)?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks the definitions that a resynchronization or a job update has looked up. `before` has the rules before the update. An
+/// operator who changes a table's masks or column list has decided what is sent.
+///
+/// # Errors
+/// Same as `check_ddl`.
+pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Fault> {
+    let after = change.scope.selector();
+    let masked: Vec<&TableSchema> = tables.iter().filter(|known| !known.transforms().mask.is_empty()).collect();
+    for new in change.copied.iter().map(|by| &by.table) {
+        let [old_rule, new_rule] = [before, &after].map(|selector| {
+            let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
+            rule.map(|rule| (rule.columns, rule.transforms.mask))
+        });
+        if old_rule != new_rule {
+            continue;
+        }
+        let known = tables.iter().find(|known| known.name == new.name);
+        if change.restart.is_some() && !masked.is_empty() && !is_named(new, &after) {
+            check_after_gap(new, known, &masked, change).map_err(require_rule)?;
+        }
+        match known {
+            // The change may end the table's former masks.
+            Some(known) => check_replaced(with_map(known.clone(), &after, &[]).as_ref().unwrap_or(known), new)?,
+            None => check_new(new, tables, &after)?,
+        }
+    }
+    Ok(())
+}
+
+/// Statements that the job skips may have given one of the `masked` tables, and each of its columns, any other name. So a table is sent
+/// only if it is recognizable as `known`, its earlier definition, or sends no more than a masked table did.
+fn check_after_gap(
+    new: &TableSchema,
+    known: Option<&TableSchema>,
+    masked: &[&TableSchema],
+    change: &ScopeChange,
+) -> Result<(), Fault> {
+    let is_part_of = |part: &TableSchema, whole: &TableSchema| {
+        part.columns
+            .iter()
+            .all(|column| whole.definition.column(&column.name).is_some())
+    };
+    let is_candidate = |table: &&&TableSchema| {
+        table.name != new.name && (change.abandons(&table.name) || is_part_of(table, new) || is_part_of(new, table))
+    };
+    let predecessors: Vec<_> = masked.iter().filter(is_candidate).collect();
+    for table in &predecessors {
+        check_remapped(table, new)?;
+    }
+    if known.is_some_and(|known| is_part_of(new, known) || predecessors.is_empty() && is_part_of(known, new)) {
+        return Ok(());
+    }
+    let outcomes = masked.iter().map(|table| check_replaced(table, new));
+    outcomes.find_or_first(Result::is_ok).unwrap_or(Ok(()))
+}
+
+/// Whether a clear column of `logged`, the definition at the job's position, may have become a masked column of `present`. `known` is
+/// `logged` under the rules before the update.
+pub fn may_be_masked_later(known: &TableSchema, logged: &TableSchema, present: &TableSchema) -> bool {
+    let lacks = |table: &TableSchema, name: &str| table.definition.column(name).is_none();
+    let masked = || present.transforms().mask.keys();
+    masked().any(|name| lacks(logged, name)) && clear_columns(logged).any(|column| lacks(present, &column.name))
+        || masked().any(|name| known.transforms().mask_of(name).is_none()) && !has_same_order(logged, &present.definition)
+}
+
+/// Whether the columns that both definitions have are in the same order. If not, names may have moved to other columns.
+fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
+    let position = |column: &Column| other.columns.iter().position(|own| is_same_name(&own.name, &column.name));
+    table.columns.iter().filter_map(position).is_sorted()
+}
+
+/// Checks that a new mapping of the same definition sends no column that was masked.
+///
+/// # Errors
+/// Same as `check_ddl`.
+pub fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+    let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
+    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+}
+
+/// Checks that the columns that a query has read by name still are the job's columns. `live` is the source's definition after the query.
+///
+/// # Errors
+/// The columns have another order, so they may have exchanged their names.
+pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Fault> {
+    if has_same_order(table, live) {
+        return Ok(());
+    }
+    Err(Fault::new(
+        ErrorCode::MaskAtRisk,
+        format!("table {}", table.name),
+        "columns in another order than the job knows, so that an unmasked name may now hold masked values",
+        "the definition that the job has",
+        "repeat the command when the job has applied the source's schema changes",
+    ))
+}
+
+/// Checks a definition that another peer has sent with a request to read the table.
+///
+/// # Errors
+/// The table lacks one of the masks that the job has for it.
+pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), Fault> {
+    if wanted.selection.rules.iter().all(|rule| rule.transforms.mask.is_empty()) {
+        return Ok(());
+    }
+    let left_out = table.map.as_ref().map_or(&[][..], |map| &map.left_out);
+    let expected = with_map(table.clone(), wanted, left_out).ok();
+    let shown = |table: &TableSchema| {
+        let map = table.map.as_ref().filter(|_| !table.transforms().mask.is_empty());
+        map.map(|map| (map.columns.clone(), map.filter.clone(), map.transforms.clone()))
+    };
+    // The source may fold the name to that of a table with masks.
+    let masks = |name: &TableName| {
+        wanted
+            .choice(name)
+            .and_then(|chosen| chosen.rule)
+            .map(|rule| rule.transforms.mask)
+    };
+    let is_alias = masks(&table.name.folded()).is_some_and(|own| !own.is_empty()) && table.transforms().mask.is_empty();
+    if wanted.choice(&table.name).is_some() && !is_alias && expected.is_some_and(|expected| shown(&expected) == shown(table)) {
+        return Ok(());
+    }
+    Err(Fault::new(
+        ErrorCode::MaskAtRisk,
+        format!("table {}", table.name),
+        "a request to read the table without the masks that the job has now",
+        "the job's current masks",
+        "wait until the running job has applied its last update, then repeat the command",
+    ))
+}
+
+fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Fault> {
+    let masked = &before.transforms().mask;
+    // A tool copies the rows itself, so the log does not show which column received those of a column that it has changed.
+    let is_moved = is_by_tool && masked.keys().any(|name| has_name(&intent.dropped_columns, name));
+    let is_exposed = |column: &&Column| match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
+        Some(old) => before.transforms().mask_of(&old.name).is_some(),
+        None => is_moved,
+    };
+    let exposed = clear_columns(after).find(is_exposed);
+    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+}
+
+/// Without the statement, a clear column is known to be harmless only if it was clear before, and has kept its order.
+fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+    if before.transforms().mask.is_empty() {
+        return Ok(());
+    }
+    check_remapped(before, after)?;
+    let position = |table: &TableSchema, name: &str| table.columns.iter().position(|own| is_same_name(&own.name, name));
+    let old: Vec<Option<usize>> = after.columns.iter().map(|column| position(before, &column.name)).collect();
+    let is_exposed = |column: &&Column| {
+        let at = position(after, &column.name).expect("it is one of the table's columns");
+        let mut earlier = old[..at].iter().flatten();
+        let mut later = old[at + 1..].iter().flatten();
+        old[at].is_none_or(|own| earlier.any(|other| *other > own) || later.any(|other| *other < own))
+    };
+    let exposed = clear_columns(after).find(is_exposed);
+    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+}
+
+/// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
+/// a rule names it.
+fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+    if is_named(new, wanted) {
+        return Ok(());
+    }
+    let is_similar = |known: &&TableSchema| (known.transforms().mask.keys()).all(|name| new.definition.column(name).is_some());
+    let masked = tables.iter().filter(|known| !known.transforms().mask.is_empty());
+    masked
+        .filter(is_similar)
+        .try_for_each(|known| check_remapped(known, new).map_err(require_rule))
+}
+
+/// Whether the table's rule has its exact name, so that an operator has decided what is sent.
+fn is_named(table: &TableSchema, wanted: &TableSelector) -> bool {
+    let rule = wanted.choice(&table.name).and_then(|chosen| chosen.rule);
+    rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_))))
+}
+
+fn require_rule(fault: Fault) -> Fault {
+    Fault {
+        fix: format!(
+            "exclude the table, or add a [[tables]] entry that names it, with or without masks, before the entry that \
+             selects it now; then {APPLY_UPDATE}"
+        )
+        .into(),
+        ..fault
+    }
+}
+
+fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
+    let is_clear = |column: &&Column| table.is_replicated(&column.name) && table.transforms().mask_of(&column.name).is_none();
+    table.columns.iter().filter(is_clear)
+}
+
+fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Fault {
+    Fault::new(
+        ErrorCode::MaskAtRisk,
+        format!("table {}", after.name),
+        format!(
+            "column `{}` has no mask, but may now hold the values of a masked column of {}",
+            column.name, before.name
+        ),
+        "masked values only in masked columns",
+        format!(
+            "in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`, or exclude the \
+             table; then {APPLY_UPDATE}"
+        ),
+    )
+}
+
+/// Returns why altering the target's table may not give the masked values of the new rows; `None` if it does. The target cannot
+/// convert or fill a masked column, because it does not have the real values.
+pub fn changed_mask(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> Option<String> {
+    let is_unchanged = |new: &Column| {
+        let old = before.columns.iter().find(|old| intent.supplies(&old.name, &new.name));
+        old.is_some_and(|old| {
+            before.transforms().mask_of(&old.name) == after.transforms().mask_of(&new.name)
+                && (old.kind == new.kind || can_store(&new.kind, &old.kind))
+                && (&old.charset, &old.collation) == (&new.charset, &new.collation)
+                && (new.is_nullable || !old.is_nullable)
+        })
+    };
+    let mut masked = (after.columns.iter()).filter(|column| after.transforms().mask_of(&column.name).is_some());
+    let changed = masked.find(|column| !is_unchanged(column))?;
+    Some(format!("the masked column `{}` has changed", changed.name))
+}

@@ -1,0 +1,101 @@
+//! Decides when `peer resync JOB` skips the job's backlog instead of applying it (docs/algorithms/resync.md#backlog).
+
+use peer_schema::table::schema::TableSchema;
+use peer_schema::table::transform::OnDelete;
+
+use crate::ddl::policy::DdlPolicy;
+use crate::diagnostic::error_code::ErrorCode;
+use crate::job::remedy::Remedy;
+use crate::job::spec::JobSpec;
+use crate::scope::rule::TableRule;
+
+/// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
+/// other, it keeps its position, because an archive or Kafka needs the changes in between.
+const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
+    ErrorCode::InvalidTransform,
+    ErrorCode::TargetPositionMoved,
+    ErrorCode::UnreadableRow,
+    ErrorCode::NotReplicable,
+    ErrorCode::BrokenBinlogStream,
+    ErrorCode::DdlFailed,
+    ErrorCode::DdlPaused,
+    ErrorCode::DdlNotSkippable,
+    ErrorCode::HistoryChanged,
+    ErrorCode::ProgressLost,
+    ErrorCode::StatementForbidden,
+    ErrorCode::BinlogPosition,
+    ErrorCode::SourceTable,
+    ErrorCode::RowTooLarge,
+    ErrorCode::XaTooLarge,
+    ErrorCode::KafkaRejected,
+    ErrorCode::KafkaFormat,
+    ErrorCode::KafkaTransactionTooLarge,
+    ErrorCode::KafkaDdlResultUnknown,
+];
+
+/// Whether an operator who resynchronizes a job that has stopped with this error thereby gives up its position.
+pub fn needs_new_position(code: ErrorCode, remedy: Option<&Remedy>) -> bool {
+    match remedy {
+        Some(Remedy::Resync) => true,
+        Some(Remedy::ResyncTable { .. }) => false,
+        Some(Remedy::Approve | Remedy::Unknown) | None => NEEDS_NEW_POSITION.contains(&code),
+    }
+}
+
+/// Whether a job that meets this error in the backlog of `peer resync JOB` skips the rest of that backlog instead of stopping. No
+/// operator has seen the error, so it must not be one that protects a mask or asks for a decision.
+pub fn is_skipped_after(code: ErrorCode, remedy: Option<&Remedy>, spec: &JobSpec, tables: &[TableSchema]) -> bool {
+    let is_obstacle = match code {
+        // Both sites must resolve concurrent changes in the same way.
+        ErrorCode::RowConflict => !spec.has_loop_guard() || remedy.is_some(),
+        ErrorCode::StatementRefused
+        | ErrorCode::Unsuitable
+        | ErrorCode::UnreadableRow
+        | ErrorCode::NotReplicable
+        | ErrorCode::BrokenBinlogStream
+        | ErrorCode::DdlFailed
+        | ErrorCode::SourceTable
+        | ErrorCode::RowTooLarge
+        | ErrorCode::XaTooLarge => remedy != Some(&Remedy::Approve),
+        _ => false,
+    };
+    // Only the statements in the backlog reveal where the values of a masked column have gone.
+    is_obstacle && !spec.scope().has_masks() && is_replaceable(spec, tables)
+}
+
+/// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count
+/// as well as `tables`, because the backlog may create tables.
+fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
+    let is_mirror = |rule: &TableRule| !rule.merge && rule.transforms.on_delete == OnDelete::Apply;
+    spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl == DdlPolicy::default())
+        && spec.selection.skip.is_empty()
+        && spec.selection.rules.iter().all(is_mirror)
+        && tables
+            .iter()
+            .all(|table| !table.keeps_history() && !table.keeps_deleted_rows() && table.transforms().mask.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::table::mapping::RowKind;
+
+    use super::*;
+    use crate::fixtures::spec;
+
+    #[test]
+    fn masks_and_approvals_still_stop_the_job() {
+        let is_skipped = |code, remedy| is_skipped_after(code, remedy, &spec("orders"), &[]);
+        assert!(is_skipped(ErrorCode::NotReplicable, Some(&Remedy::Resync)));
+        assert!(!is_skipped(ErrorCode::NotReplicable, Some(&Remedy::Approve)));
+        for code in [ErrorCode::MaskAtRisk, ErrorCode::InvalidTransform, ErrorCode::DdlPaused] {
+            assert!(!is_skipped(code, None), "{code:?}");
+        }
+    }
+
+    #[test]
+    fn archive_keeps_its_backlog() {
+        let mut archive = spec("orders");
+        archive.selection.skip.push(RowKind::Delete);
+        assert!(!is_skipped_after(ErrorCode::NotReplicable, None, &archive, &[]));
+    }
+}

@@ -1,0 +1,54 @@
+//! Identifiers: how they are quoted and compared.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::printable::one_line;
+
+/// `schema.table`, as the server spells it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TableName {
+    pub schema: String,
+    pub table: String,
+}
+
+impl TableName {
+    pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
+        Self {
+            schema: schema.into(),
+            table: table.into(),
+        }
+    }
+
+    /// Returns the name in lower case, as a server with `lower_case_table_names` compares it.
+    pub fn folded(&self) -> Self {
+        Self::new(self.schema.to_lowercase(), self.table.to_lowercase())
+    }
+
+    /// Returns `` `schema`.`table` ``.
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.table))
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", one_line(&self.schema), one_line(&self.table))
+    }
+}
+
+/// Returns a name in backticks: `` a`b `` becomes `` `a``b` ``.
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Compares two names of columns, indexes, constraints or partitions, which are case-insensitive.
+pub fn is_same_name(left: &str, right: &str) -> bool {
+    let fold = char::to_lowercase;
+    left == right || left.chars().flat_map(fold).eq(right.chars().flat_map(fold))
+}
+
+pub fn has_name(names: &[String], name: &str) -> bool {
+    names.iter().any(|other| is_same_name(other, name))
+}

@@ -1,5 +1,0 @@
-//! Leader election for users' programs (docs/guides/leader-election.md). Jobs do not use it, because they rely on the fence on
-//! their target.
-
-pub(crate) mod paxos;
-pub(crate) mod queue;

@@ -1,8 +1,0 @@
-//! Detects and resolves conflicts between a change and the row in the target (docs/guides/conflicts.md).
-
-pub(crate) mod local_writes;
-pub(crate) mod resolver;
-pub(crate) mod row_conflict;
-pub(crate) mod row_display;
-pub(crate) mod row_versions;
-pub(crate) mod stale_tables;

@@ -1,9 +1,0 @@
-//! Creates and prepares the tables of a job in the target: definitions, indexes, triggers and AUTO_INCREMENT counters.
-
-pub(crate) mod cascade_check;
-pub(crate) mod counters;
-pub(crate) mod create;
-pub(crate) mod ddl_session;
-pub(crate) mod doubtful_checks;
-pub(crate) mod shared;
-pub(crate) mod triggers;

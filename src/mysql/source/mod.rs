@@ -1,8 +1,0 @@
-//! Reads a source: its binlog, its table definitions and its existing rows.
-
-pub mod binlog;
-pub mod chunks;
-pub mod definitions;
-pub(crate) mod replica_set;
-pub mod session;
-pub(crate) mod tables;

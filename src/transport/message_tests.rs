@@ -1,0 +1,259 @@
+//! Golden bytes, roundtrips and damaged input for every message.
+
+use std::fmt::Debug;
+
+use data_encoding::HEXLOWER;
+use peer_replication::check::report::CheckPart;
+use peer_replication::diagnostic::error_code::ErrorCode;
+use proptest::prelude::*;
+
+use super::*;
+
+/// Pairs each message with its encoded bytes, which must never change.
+macro_rules! golden {
+    ($($name:ident: $message:expr => $bytes:expr;)*) => {
+        $(#[test]
+        fn $name() {
+            check(&$message, &String::from($bytes));
+        })*
+    };
+}
+
+/// Returns the expected bytes of a message that contains JSON: the bytes in `before`, the JSON text, and the bytes in `behind`.
+fn with_json(before: &str, json: &str, behind: &str) -> String {
+    let text = HEXLOWER.encode(&codec::encode(&json.to_owned())[codec::PREFIX_BYTES..]);
+    format!("{before}{text}{behind}")
+}
+
+/// A job as it is stored and sent.
+const SPEC: &str = r#"{"name":"j","datacenters":[],"constraints":[],"source":{"endpoint":{"host":"s","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"start":"snapshot","constraints":[]},"sink":{"endpoint":{"host":"t","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","drop_triggers":true,"constraints":[]},"tables":[{"schema":"a","table":"b"}],"link":{"compression":"lz4","rate_bytes":0,"batch_bytes":262144,"batch_delay_ms":0},"apply":{"group_transactions":1000,"group_bytes":8388608}}"#;
+const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{}}"#;
+const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
+const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;
+
+const RESUMPTION: &str = r#"{"executed":"","position":{"file":"b.1","offset":4},"acknowledged":null,"tables":{"len":0,"changed":{}},"copy":[],"catalog":{}}"#;
+const TABLE: &str =
+    r#"{"name":{"schema":"s","table":"t"},"columns":[],"key":null,"has_secondary_unique":false,"create_sql":"","state":{}}"#;
+const ROWS: &str = r#"{"keys":[[[1]]]}"#;
+const DIGESTS: &str = r#"{"contents":["c"],"executed":""}"#;
+const ORDER: &str = r#"{"tables":[],"one_of":1,"rows_per_s":0,"repair":"no"}"#;
+const PROPOSAL: &str = r#"{"ballot":[1,2],"value":null}"#;
+const ACCEPTOR: &str = r#"{"promised":[1,2],"accepted":[0,0],"value":{"voters":[],"queue":{"candidates":[],"last_token":0}}}"#;
+const HEALTH: &str =
+    r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"receivers":{}}"#;
+const SERVER_ANSWER: &str = r#"{"server_uuid":"u","address":["h",1],"is_writable":true,"is_offline":false,"executed":"","log_end":"","is_committed":null,"survey":{"objects":[],"active":[],"tables":[],"privileged":[],"connected":[],"unfenced":[],"protected":[],"is_group_member":false,"ignores_persisted":false,"plugins":{},"sees_all":false,"may_hold":false,"may_define":false,"may_create_accounts":false,"is_replica":false,"forgets_settings":false,"limited_flavor":null},"definition":null,"account":null,"counters":[],"has_writers":false}"#;
+
+fn json<T: serde::de::DeserializeOwned>(text: &str) -> Json<T> {
+    Json::new(serde_json::from_str(text).expect(text))
+}
+
+fn spec() -> JobSpec {
+    serde_json::from_str(SPEC).expect("a job")
+}
+
+fn fault() -> Fault {
+    Fault::new(ErrorCode::JobNotRunningHere, "o", "f", "e", "x")
+}
+
+fn report() -> ErrorReport {
+    serde_json::from_str(REPORT).expect("a report")
+}
+
+fn check<T: Message + PartialEq + Debug>(message: &T, golden: &str) {
+    let frame = message.to_frame();
+    assert_eq!(HEXLOWER.encode(&frame.body), golden, "{message:?}");
+    assert_eq!(T::from_frame(&frame).as_ref(), Ok(message));
+    for at in 0..frame.body.len() {
+        let cut = Frame {
+            kind: T::KIND,
+            body: frame.body.slice(..at),
+        };
+        assert!(T::from_frame(&cut).is_err(), "{message:?} cut at {at}");
+        for bit in 0..8 {
+            let mut damaged = frame.body.to_vec();
+            damaged[at] ^= 1 << bit;
+            let _ = T::from_frame(&Frame {
+                kind: T::KIND,
+                body: damaged.into(),
+            });
+        }
+    }
+    let other = Frame {
+        kind: T::KIND ^ 0x40,
+        body: frame.body,
+    };
+    assert!(matches!(T::from_frame(&other), Err(WireError::Kind { .. })));
+}
+
+fn subscribe() -> Subscribe {
+    Subscribe {
+        job: JobName("orders".into()),
+        incarnation: Incarnation(1),
+        epoch: Epoch(300),
+        src_epoch: SourceEpoch(2),
+        sink: NodeId("n1".into()),
+        spec: Json::new(spec()),
+        progress: Json::new(Progress::default()),
+        window_bytes: 1 << 20,
+    }
+}
+
+golden! {
+    hello_has_golden_bytes: Hello { wire_version: 1, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
+    hello_accepted_has_golden_bytes: HelloResponse::Accepted => "010100";
+    hello_refused_has_golden_bytes: HelloResponse::Refused { code: "PEER1202".into(), text: "no".into() } => "010101085045455231323032026e6f";
+    subscribe_has_golden_bytes: subscribe() => with_json(&with_json("0101066f726465727301fb2c0102026e31", SPEC, ""), PROGRESS, "fc00001000");
+    credit_has_golden_bytes: SinkToSource::Credit { bytes: 65_536 } => "010100fc00000100";
+    rate_has_golden_bytes: SinkToSource::Rate { bytes_per_s: 5 } => "01010205";
+    hold_copy_has_golden_bytes: SinkToSource::HoldCopy { is_held: true } => "01010301";
+    minimal_images_has_golden_bytes: SinkToSource::MinimalImages { tables: vec![3] } => "0101040103";
+    scope_has_golden_bytes: SinkToSource::Scope(Json::new(JobScope::default())) => "010105027b7d";
+    durable_has_golden_bytes: SinkToSource::Durable { executed: "u:1".into(), seq: 9 } => "01010103753a3109";
+    accepted_has_golden_bytes: SourceToSink::Accepted { source_uuid: Some("u".into()) } => "010100010175";
+    heartbeat_has_golden_bytes: SourceToSink::Heartbeat { executed: "u:1".into(), source_now_us: 1, doubt: None } => "01010103753a310100";
+    failed_has_golden_bytes: SourceToSink::Failed { report: Json::new(report()), disposition: Disposition::Fatal } => with_json("010102", REPORT, "02");
+    nothing_prepared_has_golden_bytes: SourceToSink::Prepared(Json::new(None)) => "010103046e756c6c";
+    ping_has_golden_bytes: Request::Ping => "010100";
+    status_request_has_golden_bytes: Request::Status { job: JobName("j".into()) } => "010101016a";
+    version_request_has_golden_bytes: Request::Version => "010102";
+    examine_has_golden_bytes: Request::ExamineSource(Json::new(spec())) => with_json("010103", SPEC, "");
+    drain_has_golden_bytes: Request::Drain { is_draining: true } => "01010401";
+    leave_has_golden_bytes: Request::Leave { is_restart: true } => "01010501";
+    pong_has_golden_bytes: Response::Pong => "010100";
+    status_has_golden_bytes: Response::Status(Json::new(TaskReport::default())) => with_json("010101", r#"{"sink":null,"source":null,"errors":[],"restarts":0}"#, "");
+    version_has_golden_bytes: Response::Version { version: "0.1".into() } => "01010203302e31";
+    refused_has_golden_bytes: Response::Refused(Json::new(fault())) => with_json("010103", FAULT, "");
+    examined_has_golden_bytes: Response::Examined(Json::new(None)) => "010104046e756c6c";
+    examined_and_refused_has_golden_bytes: Response::Examined(Json::new(Some(report()))) => with_json("010104", REPORT, "");
+    drained_has_golden_bytes: Response::Drained { is_changed: true } => "01010501";
+    leaves_has_golden_bytes: Response::Leaves { is_changed: true } => "01010601";
+    plan_tables_has_golden_bytes: Request::PlanTables(Json::new(spec())) => with_json("010106", SPEC, "");
+    tables_planned_has_golden_bytes: Response::TablesPlanned(Json::new(TablesPlan::default())) => with_json("010107", r#"{"tables":null,"faults":[]}"#, "");
+    inspect_target_has_golden_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010109016a";
+    target_seen_has_golden_bytes: Response::TargetSeen(Json::new(TargetInspection::default())) => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
+    check_has_golden_bytes: Request::Check(Json::new(CheckRequest::new(CheckPart::Reach, &spec()))) => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
+    checked_has_golden_bytes: Response::Checked(Json::new(CheckReport::default())) => with_json("010109", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"clock":null}"#, "");
+    share_access_has_golden_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010c027b7d027b7d";
+    access_shared_has_golden_bytes: Response::AccessShared { tokens: Json::new(TokenTable::default()), records: Json::new(Vec::new()) } => "01010d027b7d025b5d";
+    resume_has_golden_bytes: SinkToSource::Resume(json(RESUMPTION)) => with_json("010106", RESUMPTION, "");
+    digest_rows_has_golden_bytes: Request::DigestRows { job: JobName("j".into()), server: ("h".into(), 1), table: json(TABLE), rows: json(ROWS) } => with_json(&with_json("01010a016a016801", TABLE, ""), ROWS, "");
+    rows_digested_has_golden_bytes: Response::RowsDigested(json(DIGESTS)) => with_json("01010b", DIGESTS, "");
+    verify_has_golden_bytes: Request::Verify { job: JobName("j".into()), order: json(ORDER) } => with_json("01010b016a", ORDER, "");
+    verified_has_golden_bytes: Response::Verified(Json::new(None)) => "01010c046e756c6c";
+    share_revocations_has_golden_bytes: Request::ShareRevocations(json("{}")) => "01010d027b7d";
+    revocations_shared_has_golden_bytes: Response::RevocationsShared(json("{}")) => "01010e027b7d";
+    order_server_has_golden_bytes: Request::OrderServer { job: JobName("j".into()), is_source: true, server: Some(("h".into(), 1)), order: Json::new(ServerCommand::Inspect) } => with_json("01010e016a0101016801", r#""Inspect""#, "");
+    server_ordered_has_golden_bytes: Response::ServerOrdered(json(SERVER_ANSWER)) => with_json("01010f", SERVER_ANSWER, "");
+    vote_has_golden_bytes: Request::Vote { election: "e".into(), proposal: json(PROPOSAL) } => with_json("01010f0165", PROPOSAL, "");
+    voted_has_golden_bytes: Response::Voted { voter: NodeId("n".into()), acceptor: json(ACCEPTOR) } => with_json("010110016e", ACCEPTOR, "");
+    health_request_has_golden_bytes: Request::Health => "010110";
+    health_has_golden_bytes: Response::Health(json(HEALTH)) => with_json("010111", HEALTH, "");
+    call_back_has_golden_bytes: Request::CallBack { address: "a".into() } => "0101110161";
+    called_back_has_golden_bytes: Response::CalledBack { is_reached: true, address: "a".into() } => "010112010161";
+    gossip_has_golden_bytes: GossipPacket { bytes: vec![1, 2] } => "0101020102";
+    root_has_golden_bytes: TableSync::Root { hash: "ab".into() } => "010100026162";
+    hashes_have_golden_bytes: TableSync::Hashes { records: vec![(JobName("j".into()), "ab".into())] } => "01010101016a026162";
+    want_has_golden_bytes: TableSync::Want { names: vec![JobName("j".into())] } => "01010201016a";
+    records_have_golden_bytes: TableSync::Records { records: vec![vec![123, 125]] } => "01010301027b7d";
+    done_has_golden_bytes: TableSync::Done => "010104";
+    a_part_of_the_hashes_has_golden_bytes: TableSync::HashesPart { records: vec![(JobName("j".into()), "ab".into())] } => "01010501016a026162";
+    a_part_of_the_wanted_names_has_golden_bytes: TableSync::WantPart { names: vec![JobName("j".into())] } => "01010601016a";
+}
+
+#[test]
+fn every_stream_kind_keeps_its_number() {
+    let kinds = [
+        StreamKind::Gossip,
+        StreamKind::TableSync,
+        StreamKind::Subscribe,
+        StreamKind::Control,
+    ];
+    assert_eq!(kinds.map(|kind| codec::encode(&kind)[codec::PREFIX_BYTES]), [0, 1, 2, 3]);
+}
+
+fn round_trip<T: Message>(message: &T) -> Result<T, WireError> {
+    T::from_frame(&message.to_frame())
+}
+
+fn decode_all_types(bytes: &[u8]) {
+    fn read<T: Message>(bytes: &[u8]) {
+        let _ = T::from_frame(&Frame {
+            kind: T::KIND,
+            body: Bytes::copy_from_slice(bytes),
+        });
+    }
+    read::<Hello>(bytes);
+    read::<HelloResponse>(bytes);
+    read::<SinkToSource>(bytes);
+    read::<Request>(bytes);
+    read::<Response>(bytes);
+    read::<GossipPacket>(bytes);
+    read::<Subscribe>(bytes);
+    read::<SourceToSink>(bytes);
+    read::<TableSync>(bytes);
+}
+
+proptest! {
+    #[test]
+    fn hello_messages_round_trip(wire_version: u32, a: String, b: String, kind in 0..4_usize) {
+        let kind = [StreamKind::Gossip, StreamKind::TableSync, StreamKind::Subscribe, StreamKind::Control][kind];
+        let hello = Hello { wire_version, cluster_name: a.clone(), node_id: NodeId(b.clone()), kind };
+        prop_assert_eq!(round_trip(&hello), Ok(hello));
+        let answer = HelloResponse::Refused { code: a, text: b };
+        prop_assert_eq!(round_trip(&answer), Ok(answer));
+    }
+
+    #[test]
+    fn subscription_messages_round_trip(n: [u64; 4], a: String, b: String, uuid: Option<String>) {
+        let subscribe = Subscribe {
+            job: JobName(a.clone()), incarnation: Incarnation(n[0]), epoch: Epoch(n[1]), src_epoch: SourceEpoch(n[2]),
+            sink: NodeId(b.clone()), window_bytes: n[3], ..subscribe()
+        };
+        prop_assert_eq!(round_trip(&subscribe), Ok(subscribe));
+        for message in [SinkToSource::Credit { bytes: n[0] }, SinkToSource::Durable { executed: a.clone(), seq: n[1] }] {
+            prop_assert_eq!(round_trip(&message), Ok(message));
+        }
+        for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded, Disposition::Unavailable] {
+            let report = Json::new(ErrorReport { text: a.clone().into(), ..report() });
+            let message = SourceToSink::Failed { report, disposition };
+            prop_assert_eq!(round_trip(&message), Ok(message));
+        }
+        let heartbeat = SourceToSink::Heartbeat { executed: b, source_now_us: n[2], doubt: None };
+        for message in [heartbeat, SourceToSink::Accepted { source_uuid: uuid }] {
+            prop_assert_eq!(round_trip(&message), Ok(message));
+        }
+    }
+
+    #[test]
+    fn control_and_gossip_messages_round_trip(a: String, bytes: Vec<u8>) {
+        let request = Request::Status { job: JobName(a.clone()) };
+        prop_assert_eq!(round_trip(&request), Ok(request));
+        let refused = Response::Refused(Json::new(Fault { found: a.clone().into(), ..fault() }));
+        for message in [Response::Version { version: a.clone() }, refused] {
+            prop_assert_eq!(round_trip(&message), Ok(message));
+        }
+        let packet = GossipPacket { bytes };
+        prop_assert_eq!(round_trip(&packet), Ok(packet));
+    }
+
+    #[test]
+    fn table_sync_messages_round_trip(
+        hash: String,
+        pairs in prop::collection::vec(any::<(String, String)>(), 0..8),
+        records in prop::collection::vec(any::<Vec<u8>>(), 0..8),
+    ) {
+        let names = pairs.iter().map(|(name, _)| JobName(name.clone())).collect();
+        let pairs = pairs.into_iter().map(|(name, hash)| (JobName(name), hash)).collect();
+        let steps = [TableSync::Root { hash }, TableSync::Hashes { records: pairs }, TableSync::Want { names }];
+        for message in steps.into_iter().chain([TableSync::Records { records }]) {
+            prop_assert_eq!(round_trip(&message), Ok(message));
+        }
+    }
+
+    #[test]
+    fn random_bytes_never_panic(mut bytes: Vec<u8>) {
+        decode_all_types(&bytes);
+        bytes.splice(0..0, [1, 1]);
+        decode_all_types(&bytes);
+    }
+}
