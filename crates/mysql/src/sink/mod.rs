@@ -11,7 +11,6 @@ pub mod conflicts;
 pub mod ddl;
 mod interface;
 mod lock_waits;
-mod maintenance;
 mod owner;
 pub mod ownership;
 pub mod preflight;

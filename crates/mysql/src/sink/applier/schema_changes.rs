@@ -1,0 +1,158 @@
+//! Applies changes to the definitions of tables, and to the job's selection of tables. Nothing may be in flight.
+
+use peer_flow::error::FlowError;
+use peer_replication::ddl::policy::DdlAction;
+use peer_replication::ddl::takeover::ApprovalReason;
+use peer_replication::ids::Seq;
+use peer_replication::job::skip::ddl_without_effect;
+use peer_replication::redactable;
+use peer_replication::stream::progress::CopyRow;
+use peer_replication::stream::progress_edit::{ListEdit, Resumption};
+use peer_replication::stream::schema_change::Ddl;
+use peer_replication::stream::scope_change::ScopeChange;
+use peer_replication::stream::transaction_set::TransactionSet;
+use peer_schema::table::schema::TableSchema;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use crate::error::Error;
+use crate::sink::applier::pipeline::ApplyPipeline;
+use crate::sink::ddl::context::DdlMode;
+use crate::sink::ddl::run::{DdlRequest, DdlRun};
+
+/// Runs a schema change, commits it, and lets the source continue.
+pub(super) async fn change_schema(
+    pipeline: &mut ApplyPipeline<'_>,
+    ddl: &Ddl,
+    stop: &CancellationToken,
+) -> Result<(), FlowError> {
+    pipeline.commit_empty().await?;
+    build_indexes(pipeline, &|row| ddl.needs_indexes(row)).await?;
+    // Read the policy from this stream's job definition, which may have changed since the target was acquired.
+    let sink = pipeline.job().spec.require_mysql("on_ddl").map_err(Error::unsuitable)?;
+    let action = if ddl.is_preparatory() {
+        DdlAction::Apply
+    } else {
+        sink.on_ddl.action(ddl.kind)
+    };
+    let (seq, tables) = match action {
+        _ if pipeline.target().is_looped_back(&ddl.origin) => run_schema_change(pipeline, ddl, DdlMode::Returning, None).await?,
+        _ if pipeline.target().committer().committed().is_skipped(&ddl.gtid) => skip_schema_change(pipeline, ddl).await?,
+        DdlAction::Skip => run_schema_change(pipeline, ddl, DdlMode::Skip, None).await?,
+        DdlAction::Apply => run_schema_change(pipeline, ddl, DdlMode::Apply, None).await?,
+        DdlAction::Pause => run_schema_change(pipeline, ddl, DdlMode::Apply, Some(ApprovalReason::Policy)).await?,
+    };
+    info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
+    pipeline.target().clear_tables(stop).await?;
+    pipeline.target().conflict_state().forget_tables();
+    pipeline
+        .refresh_tables(&tables.changed().map(|(at, _)| at).collect::<Vec<_>>())
+        .await?;
+    pipeline.meter().set_activity(None);
+    pipeline.meter().schema_changed(&ddl.gtid);
+    let mut added = TransactionSet::default();
+    if pipeline.progress().executed.contains(&ddl.gtid) {
+        added.add(&ddl.gtid);
+    }
+    pipeline.meter().started(&added, &pipeline.progress().copy);
+    let position = pipeline.progress().position.clone();
+    pipeline.report_commit(
+        pipeline.progress().seq,
+        &added,
+        usize::from(!ddl.has_rows()),
+        0,
+        Some(&position),
+    );
+    if !stop.is_cancelled() {
+        pipeline.report().resume(Resumption::new(pipeline.progress(), tables));
+    }
+    Ok(())
+}
+
+/// Commits a change to the set of replicated tables. The stream ends after this item.
+pub(super) async fn change_scope(pipeline: &mut ApplyPipeline<'_>, change: &ScopeChange) -> Result<(), FlowError> {
+    pipeline.commit_empty().await?;
+    // Tables that leave the job get their deferred indexes now, because nothing would build them later. A table that is
+    // copied again gets its indexes after the new copy, unless the index build is already due. The stale rows of an abandoned
+    // table may violate its unique keys.
+    let is_needed = |row: &CopyRow| {
+        change.leaving.contains(&row.table) && !change.abandons(&row.table) || row.is_done && change.affects(&row.table)
+    };
+    build_indexes(pipeline, &is_needed).await?;
+    pipeline.meter().set_activity(Some("preparing the tables".into()));
+    let seq = pipeline.target().change_scope(change).await?;
+    pipeline.meter().set_activity(None);
+    pipeline
+        .meter()
+        .started(&TransactionSet::default(), &pipeline.progress().copy);
+    pipeline.report_scope();
+    pipeline.report_commit(seq, &TransactionSet::default(), 0, 0, None);
+    Ok(())
+}
+
+/// Waits until all indexes have been built for the tables that `is_needed` selects.
+async fn build_indexes(pipeline: &mut ApplyPipeline<'_>, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<(), FlowError> {
+    while let Some(mut build) = pipeline.target().build_before(is_needed).await? {
+        pipeline.with_heartbeats(build.ended()).await?;
+        let indexed = build.commit(pipeline.target().committer()).await?;
+        pipeline.report_indexed(indexed);
+    }
+    Ok(())
+}
+
+/// Skips a schema change at an operator's request. If later rows could not be applied without it, the job pauses instead.
+async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
+    let reason = match ddl_without_effect(ddl, &pipeline.progress().tables) {
+        Ok(left) => {
+            info!(gtid = %ddl.gtid, "a schema change was skipped");
+            return run_schema_change(pipeline, &left, DdlMode::Skip, None).await;
+        }
+        Err(reason) => reason,
+    };
+    let refused = |reason| Error::NotSkippable {
+        gtid: ddl.gtid.to_string(),
+        statement: ddl.excerpt(),
+        reason,
+    };
+    let outcome = run_schema_change(pipeline, ddl, DdlMode::Apply, Some(ApprovalReason::Skip)).await;
+    match outcome.as_ref().err().and_then(FlowError::database_error) {
+        Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
+        Some(Error::DdlFailed { reason: answer, .. }) => {
+            Err(refused(redactable!("{reason}, and the target returned {}", answer)).into())
+        }
+        _ => outcome,
+    }
+}
+
+async fn run_schema_change(
+    pipeline: &mut ApplyPipeline<'_>,
+    ddl: &Ddl,
+    mode: DdlMode,
+    approval: Option<ApprovalReason>,
+) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
+    pipeline.meter().start_statement(ddl.headline());
+    let request = DdlRequest {
+        mode,
+        approval,
+        restarts: pipeline.job().restarts,
+        is_paired: pipeline.target().conflict_state().is_paired(),
+    };
+    let mut run = Box::pin(DdlRun::begin(
+        ddl,
+        request,
+        pipeline.job().spec.scope().selector(),
+        pipeline.target().tables().protected().clone(),
+        pipeline.target().committer(),
+    ))
+    .await?;
+    let mut outcome = pipeline.with_heartbeats(run.plan()).await?;
+    if outcome.is_ok() {
+        run.record_intent(pipeline.target().committer()).await?;
+        outcome = pipeline.with_heartbeats(run.run()).await?;
+    }
+    if let Err(error) = outcome {
+        run.record_failure(&error, pipeline.target().committer()).await?;
+        return Err(error.into());
+    }
+    Ok(run.commit(pipeline.target().committer()).await?)
+}
