@@ -6,7 +6,6 @@
 use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::error::FlowError;
 use peer_flow::sink::OwnershipStore;
-use peer_kafka;
 use peer_kafka::ownership::KafkaOwnership;
 use peer_kafka::target::KafkaTarget;
 use peer_mysql::credentials;
@@ -28,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::sink::args::SinkArgs;
 use crate::actors::sink::task as sink_task;
-use crate::fuzzing::answers::kafka;
 
 /// Runs a sink task, see [`sink_task::run`].
 pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: CancellationToken) -> Result<(), FlowError> {
@@ -45,7 +43,7 @@ pub(crate) async fn try_login(login: ServerLogin) -> Option<ConnectFailure> {
         ServerLogin::Mysql(database) => preflight::probe(&database).await,
         ServerLogin::Kafka(sink) if sink.is_stdout => None,
         ServerLogin::Kafka(sink) => {
-            let error = Box::pin(kafka::connection::connect(&sink)).await.err()?;
+            let error = Box::pin(peer_kafka::connection::connect(&sink)).await.err()?;
             Some(ConnectFailure {
                 fault: error.fault(),
                 is_refused: error.disposition() == Disposition::Fatal,
@@ -63,7 +61,7 @@ pub(crate) async fn check(question: &CheckRequest, now_us: WallClock<'_>) -> Res
         SinkSpec::Mysql(sink) => check_target(sink, question, now_us).await,
         SinkSpec::Kafka(sink) if sink.is_stdout => Ok(CheckReport::default()),
         SinkSpec::Kafka(sink) => Ok(CheckReport {
-            findings: Box::pin(kafka::check::check(sink, question)).await,
+            findings: Box::pin(peer_kafka::check::check(sink, question)).await,
             ..CheckReport::default()
         }),
     }
