@@ -3,26 +3,18 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use peer_kafka::format::encoder::Encoder;
-use peer_kafka::format::record::RecordSource;
-use peer_mysql::sink::rows::row_events::RowEvents;
-use peer_mysql::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
-use peer_mysql::source::binlog::offline::OfflineReader;
-use peer_mysql::source::binlog::scope::Scope;
-use peer_replication::apply::conflict::RowCheck;
-use peer_replication::apply::group::{Group, GroupLimits, Grouper};
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::job::kafka::spec::RecordSpec;
-use peer_replication::job::spec::Compression;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_replication::wire::batch::{BatchEncoder, decode_batch, encode_batch};
+use peer_kafka::format::{Encoder, RecordSource};
+use peer_mysql::sink::rows::{RowEvents, STATEMENT_ROWS_MAX, StatementLimits, TableSql};
+use peer_mysql::source::binlog::{OfflineReader, Scope};
+use peer_replication::apply::{Group, GroupLimits, GroupTable, Grouper, RowCheck};
+use peer_replication::job::Compression;
+use peer_replication::job::kafka::RecordSpec;
+use peer_replication::stream::{Item, ReaderEvent, TransactionSet, TxnPart};
 use peer_replication::wire::compress::{Compressor, unpack};
-use peer_schema::filter::row_filter::RowFilter;
-use peer_schema::row::layout::{Row, RowLayout};
-use peer_schema::row::minimal_image::MinimalImages;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::wire::{BatchEncoder, decode_batch, encode_batch};
+use peer_schema::filter::RowFilter;
+use peer_schema::row::{MinimalImages, Row, RowLayout};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::rows;
 

@@ -1,13 +1,9 @@
 //! What the operations work on: transactions of updates in a table of ten columns, as items and as the packets of a binlog dump.
 
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::transaction_set::{SourceId, TransactionId};
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::{Row, RowLayout};
+use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, TransactionId, TxnPart};
+use peer_schema::row::{Change, Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
 
 /// Changes in each transaction.
 pub const ROWS: u64 = 50;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use peer_replication::link::congestion::Congestion;
+use peer_replication::link::Congestion;
 
 use crate::harness::{await_catch_up, compare, create_tables, run as run_statement, unlogged_session};
 use crate::measure::median;

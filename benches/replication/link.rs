@@ -10,8 +10,8 @@ use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::transport::message::StreamKind;
 use peer_replication::ids::NodeId;
-use peer_replication::link::congestion::Congestion;
-use peer_replication::wire::frame::{DATA_PIECE, Frame};
+use peer_replication::link::Congestion;
+use peer_replication::wire::{DATA_PIECE, Frame};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

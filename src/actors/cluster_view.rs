@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use peer_cluster::health::observed_lags::ObservedLags;
-use peer_cluster::health::summary::JobSummary;
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::health::{JobSummary, ObservedLags};
+use peer_cluster::job_table::{JobRecord, TaskBrief};
 use peer_cluster::membership::member::Roster;
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 
 use crate::gossip::Departure;
 use crate::gossip::membership::Membership;

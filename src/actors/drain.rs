@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_cluster::membership::member::require_link;
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_flow::join::unwrap_join;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::NodeId;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_mysql::expiry::login_end_ms;
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::DatabaseSpec;

@@ -6,11 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::token::TOKEN_PREFIX;
-use peer_cluster::alert::health::PeerHealth;
+use peer_cluster::access::{Caller, TOKEN_PREFIX};
+use peer_cluster::alert::PeerHealth;
 use peer_cluster::health::evaluation::HealthContext;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::supervision::{ComponentState, Readiness};
 use peer_replication::ids::{JobInstanceId, JobName, NodeId};
 use ractor::ActorRef;

@@ -7,22 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::access::provenance::Introducer;
-use peer_cluster::check::other_jobs::guard_context;
+use peer_cluster::access::Introducer;
+use peer_cluster::check::guard_context;
 use peer_cluster::membership::member::find;
 use peer_flow::error::FlowError;
 use peer_mysql::credentials;
 use peer_mysql::group_primaries::with_primaries;
-use peer_mysql::stages::prerequisites;
-use peer_mysql::stages::source_flow::MysqlSource;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_mysql::stages::{MysqlSource, prerequisites};
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobName, NodeId};
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::job::status::SourceStatus;
-use peer_replication::wire::error::WireError;
-use peer_replication::wire::json::Json;
+use peer_replication::job::{JobSpec, SourceStatus, Task};
+use peer_replication::wire::{Json, WireError};
 use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use peer_cluster::job_table::task_report::RetryReport;
-use peer_cluster::placement::explanation::Explanation;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_cluster::job_table::RetryReport;
+use peer_cluster::placement::Explanation;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, JobName};
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use ractor::RpcReplyPort;
 
 pub enum PlacementMsg {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use peer_replication::stream::lag::as_ms;
+use peer_replication::stream::as_ms;
 use peer_replication::text::wall_time;
 
 /// A source of monotonic and wall-clock time. Clones measure monotonic time from the same starting point.

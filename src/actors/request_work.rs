@@ -1,7 +1,6 @@
 //! Bounds the processor time and memory that requests spend on job files and their patterns (P7).
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::{Caller, Role};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;

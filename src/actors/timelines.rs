@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_cluster::health::JobSummary;
 use peer_cluster::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
-use peer_cluster::health::summary::JobSummary;
 use peer_cluster::health::timeline::{STEP, Timeline};
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_replication::ids::JobId;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

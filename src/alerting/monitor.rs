@@ -6,10 +6,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_cluster::alert::evaluator::AlertEvaluator;
-use peer_cluster::alert::health::ClusterHealth;
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::alert::{AlertEvaluator, ClusterHealth, Incident};
+use peer_cluster::job_table::Register;
 use peer_replication::ids::{Incarnation, NodeId};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};

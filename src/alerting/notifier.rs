@@ -6,12 +6,8 @@
 
 use std::time::Duration;
 
-use peer_cluster::alert::delivery::{AlertEvent, DeliveryReceipt};
-use peer_cluster::alert::health::ReceiverHealth;
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::alert::notification::AlertNotification;
-use peer_cluster::alert::rule::AlertRule;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::alert::{AlertEvent, AlertNotification, AlertRule, DeliveryReceipt, Incident, ReceiverHealth};
+use peer_cluster::job_table::Register;
 use peer_replication::backoff::Backoff;
 use peer_replication::ids::Incarnation;
 use peer_replication::text::wall_time::rfc3339;

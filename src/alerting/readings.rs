@@ -1,21 +1,17 @@
 //! Computes the inputs of the alert rules from the job table, gossip, the tokens and peer health. It does not query any database.
 
-use peer_cluster::access::token::TokenRecord;
-use peer_cluster::alert::evaluator::AlertReading::{self, Level, Present, TimeLeft, Unknown};
-use peer_cluster::alert::evaluator::AlertReadings;
-use peer_cluster::alert::health::{ClusterHealth, PeerHealth};
-use peer_cluster::alert::incident::{Incident, IncidentDismissal};
-use peer_cluster::alert::rule::AlertRule;
-use peer_cluster::alert::settings::AlertPolicy;
-use peer_cluster::alert::subject::AlertSubject;
-use peer_cluster::cutover::state::Cutover;
+use peer_cluster::access::TokenRecord;
+use peer_cluster::alert::AlertReading::{self, Level, Present, TimeLeft, Unknown};
+use peer_cluster::alert::{
+    AlertPolicy, AlertReadings, AlertRule, AlertSubject, ClusterHealth, Incident, IncidentDismissal, PeerHealth,
+};
+use peer_cluster::cutover::Cutover;
+use peer_cluster::health::JobSummary;
 use peer_cluster::health::evaluation::{ComparisonState, JobHealth, JobSituation};
-use peer_cluster::health::summary::JobSummary;
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::job_table::{JobRecord, Register};
 use peer_cluster::membership::member::{Member, name_of};
-use peer_replication::cutover::server_command::SourceViolation;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::cutover::SourceViolation;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;
 use peer_replication::text::wall_time::parse_rfc3339;
 

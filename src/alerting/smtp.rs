@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use data_encoding::BASE64;
-use peer_cluster::alert::notification::AlertNotification;
+use peer_cluster::alert::AlertNotification;
 use peer_schema::printable::one_line;
 use peer_schema::stable_hash::hash64;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{env, io, thread};
 
-use peer_cluster::alert::notification::AlertNotification;
+use peer_cluster::alert::AlertNotification;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value;

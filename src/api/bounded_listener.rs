@@ -18,7 +18,7 @@ use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use itertools::Itertools;
 use parking_lot::Mutex;
-use peer_cluster::access::caller::Caller;
+use peer_cluster::access::Caller;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};

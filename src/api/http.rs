@@ -23,12 +23,10 @@ use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::{Caller, Role};
 use peer_cluster::snapshot::SNAPSHOT_BYTES_MAX;
 use peer_flow::metrics::Metrics;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -458,7 +456,7 @@ fn is_local_name(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::text::job_pattern::JobPattern;
+    use peer_replication::text::JobPattern;
 
     use super::*;
 

@@ -8,8 +8,7 @@ use std::fs;
 use std::sync::Arc;
 
 use nix::unistd::{Group, Uid, User, geteuid};
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::{Caller, Role};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 

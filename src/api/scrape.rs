@@ -1,8 +1,8 @@
 //! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary.
 
-use peer_cluster::access::caller::Caller;
+use peer_cluster::access::Caller;
+use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::Attention;
-use peer_cluster::health::summary::JobPhase;
 use peer_flow::metrics::{BUILD_INFO, HEALTH_JOBS, JOB_STATE, JOB_TABLE_JOBS, JOB_VERSION, MEMBERSHIP_PEERS, ScrapeSamples};
 use peer_replication::ids::JobName;
 use strum::VariantArray;

@@ -14,10 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::Listener;
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::{Caller, Role};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_schema::printable::printable;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use nix::unistd::{Uid, User, geteuid};
 use peer_flow::login::secrets::fingerprint;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};

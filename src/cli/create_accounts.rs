@@ -2,17 +2,16 @@
 //!
 //! Every `GRANT` statement is printed before it runs. The administrator's password goes only to the database. An existing account is never given a new password.
 
+use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
-use peer_flow::login::server_trust::ServerTrust;
 use peer_mysql::login::issued_certificate;
 use peer_mysql::session::Session;
-use peer_replication::check::grants::{AccountGrants, GrantRequirement, JobGrants};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::printable::one_line;
 use peer_schema::quote;
 use rand::distr::{Alphanumeric, SampleString};

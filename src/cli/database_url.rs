@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use peer_flow::login::secrets;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use percent_encoding::percent_decode_str;
 use url::Url;

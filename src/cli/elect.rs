@@ -8,12 +8,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use peer_cluster::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
+use peer_cluster::election::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
 use peer_flow::login::secrets::fingerprint;
 use peer_mysql::error::Error;
 use peer_mysql::error_fix::PRINT_FINGERPRINT;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer_replication::redactable;
 use peer_schema::printable::one_line;

@@ -4,7 +4,7 @@
 //! `peer_election` holds the queue of candidates. `peer_leader` holds the leader's token. Programs lock that row, so it is
 //! written only when the token changes; otherwise renewals would have to wait for those programs.
 
-use peer_cluster::election::queue::{CandidateStep, ElectionQueue};
+use peer_cluster::election::{CandidateStep, ElectionQueue};
 use peer_mysql::error::Error;
 use peer_mysql::session::Session;
 use peer_mysql::session_settings::SessionPurpose;

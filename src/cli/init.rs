@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use peer_replication::ids::JobName;
 use peer_replication::job::job_file::inline;
-use peer_replication::job::spec::{JobSpec, SinkSpec, StartPoint};
+use peer_replication::job::{JobSpec, SinkSpec, StartPoint};
 use serde_json::{Value, json};
 
 use crate::cli::database_url::{DatabaseUrl, UrlKind};

@@ -16,8 +16,7 @@ use peer_mysql::error::Error;
 use peer_mysql::local_server::{listens_at, local_addresses};
 use peer_mysql::login::server_certificate;
 use peer_mysql::session::Session;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
 
 use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};

@@ -7,8 +7,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use peer_cluster::health::summary::JobPhase;
-use peer_replication::job::status::TableProgress;
+use peer_cluster::health::JobPhase;
+use peer_replication::job::TableProgress;
 use peer_schema::printable::shortened;
 
 use crate::commands::inspect::status::{CopyView, StatusView};
@@ -210,7 +210,7 @@ fn copied(copy: &CopyView) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::health::summary::Desired;
+    use peer_cluster::health::Desired;
 
     use super::*;
 

@@ -7,10 +7,10 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand};
+use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{self, ListedSecret, NewPassword, SecretError, SecretStore, parse_endpoint};
-use peer_flow::login::server_trust::ServerTrust;
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::secret::{SecretPolicy, SecretUse};
 
 use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates};
 use crate::commands::error::CommandError;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peer_flow::login::secrets::{ListedSecret, fingerprint, read_ca};
-use peer_flow::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
+use peer_flow::login::{ServerTrust, SocketLogin, TrustedCa};
 use peer_mysql::login::{issued_certificate, server_certificate};
 
 use crate::cli::runtime::command_runtime;

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use serde::Serialize;
 

@@ -6,9 +6,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use peer_cluster::health::summary::JobPhase;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_cluster::health::JobPhase;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
 use peer_replication::redactable;
 use tokio::time::Instant;
@@ -214,7 +213,7 @@ fn success_message(view: &StatusView) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::health::summary::Desired;
+    use peer_cluster::health::Desired;
 
     use super::*;
     use crate::commands::inspect::status::headline::tests::error;

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_replication::ids::JobName;
-use peer_replication::job::status::TableProgress;
+use peer_replication::job::TableProgress;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -140,7 +140,7 @@ fn speed(view: &StatusView) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::health::summary::{Desired, JobPhase};
+    use peer_cluster::health::{Desired, JobPhase};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use peer_cluster::cutover::state::{CutoverPhase, switch_refused};
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::cutover::{CutoverPhase, switch_refused};
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::JobName;
 
 use crate::cli::client::Client;

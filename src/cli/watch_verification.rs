@@ -6,9 +6,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::verify::report::Repair;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::verify::Repair;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;

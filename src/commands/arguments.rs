@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use peer_replication::check::finding::Finding;
-use peer_replication::check::report::{CheckLine, Checks, Side};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::check::{CheckLine, Checks, Side};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::text::label::{LABEL_FORM, Label};
-use peer_replication::text::size::parse_time;
+use peer_replication::job::JobSpec;
+use peer_replication::text::{LABEL_FORM, Label, parse_time};
 use peer_schema::sql::name::TableName;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};

@@ -3,11 +3,8 @@
 //! This module checks the caller's role and job patterns. Whether the caller may use the databases in a job file is checked by
 //! `known_databases`, because that check needs the job table.
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_cluster::access::token::TokenRefusal;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::{Caller, Role, TokenRefusal};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -170,7 +167,7 @@ pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::text::job_pattern::JobPattern;
+    use peer_replication::text::JobPattern;
 
     use super::*;
 

@@ -5,10 +5,9 @@
 //! the listeners and the command line.
 
 use peer_cluster::job_table::operations::OperationError;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
 use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::diagnostic::redactable::{Audience, rendered};
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};

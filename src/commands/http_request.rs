@@ -7,7 +7,7 @@
 use std::fmt::{self, Display};
 
 use axum::http::Method;
-use peer_replication::serialization::object_entries::read_entries;
+use peer_replication::serialization::read_entries;
 use serde::de::value::{MapAccessDeserializer, MapDeserializer};
 use serde::de::{Deserializer, Error, IntoDeserializer, Visitor};
 use serde_json::{Map, Value};

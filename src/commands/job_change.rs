@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use peer_cluster::cutover::state::{Cutover, CutoverPhase, switch_refused};
-use peer_cluster::health::summary::Desired;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::cutover::{Cutover, CutoverPhase, switch_refused};
+use peer_cluster::health::Desired;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::require_link;
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -1,16 +1,15 @@
 //! Completes a submitted job with information that its text lacks. Redacted passwords are restored. For a DTLE job, this module
 //! also pins the servers' certificates, and marks the tables that are shared with other jobs.
 
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_replication::check::finding::{Check, Finding};
 use peer_replication::check::overlap::{self, JobTableInfo};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
 use peer_replication::job::job_file::JobFile;
-use peer_replication::job::spec::{ExistingTable, JobSpec, SinkSpec, Task};
-use peer_replication::scope::pattern::TablePattern;
+use peer_replication::job::{ExistingTable, JobSpec, SinkSpec, Task};
+use peer_replication::scope::TablePattern;
 use peer_replication::scope::selection::{choose_one, rules_of};
 
 use crate::actors::handle::PeerHandle;

@@ -11,19 +11,15 @@
 
 use std::iter;
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_cluster::access::row_ownership::ExistingRows;
-use peer_replication::check::grants::literal_prefix;
+use peer_cluster::access::{Caller, ExistingRows, Role};
+use peer_replication::check::literal_prefix;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, Secret};
-use peer_replication::job::spec::{ExistingTable, JobSpec, SinkSpec};
-use peer_replication::scope::pattern::NamePattern;
-use peer_replication::scope::rule::TableRule;
+use peer_replication::job::{ExistingTable, JobSpec, SinkSpec};
 use peer_replication::scope::selection::rules_of;
+use peer_replication::scope::{NamePattern, TableRule};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::{share_target, writers_of_cluster, writers_of_target};

@@ -28,12 +28,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Subcommand;
-use peer_cluster::access::audit::AuditEntry;
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_cluster::access::token::TokenRefusal;
+use peer_cluster::access::{AuditEntry, Caller, Role, TokenRefusal};
 use peer_cluster::supervision::Readiness;
-use peer_replication::diagnostic::fault::Faults;
+use peer_replication::diagnostic::Faults;
 use peer_replication::diagnostic::redactable::{Audience, rendered};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

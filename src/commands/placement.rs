@@ -4,9 +4,9 @@
 
 use peer_cluster::membership::member::{Member, name_of};
 use peer_cluster::placement::ranking::{Outcome, PeerVerdict, Ranking};
-use peer_cluster::placement::summary::{JobRankings, VerdictTotals, explain_choice};
+use peer_cluster::placement::{JobRankings, VerdictTotals, explain_choice};
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::text::{UNKNOWN, or_unknown, table, write_wrapped};

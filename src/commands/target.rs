@@ -3,11 +3,10 @@
 //!
 //! The steps are in `actors::requests::target_commands`, and each command's file defines their order.
 
-use peer_cluster::job_table::record::JobRecord;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_cluster::job_table::JobRecord;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::{JobSpec, SinkSpec};
+use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::job_table::TaskReport;
 use peer_cluster::membership::member::{Member, with_names};
 
 /// Default output width, which fits every terminal.

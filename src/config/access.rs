@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 
 /// Name of the Unix socket in `data_dir`.
 pub(crate) const SOCKET_NAME: &str = "peer.sock";

@@ -7,12 +7,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_flow::login::secrets::SecretStore;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
-use peer_replication::text::label::{LABEL_FORM, is_label};
-use peer_replication::text::size::format_size;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::text::{LABEL_FORM, format_size, is_label};
 
 use crate::config::access::{AccessConfig, SOCKET_NAME};
 use crate::config::cluster_rules as rules;

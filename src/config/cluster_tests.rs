@@ -1,6 +1,6 @@
 //! Tests of valid and invalid cluster files, flags and environment variables.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 
 use super::*;
 use crate::config::fault_list::tests::lines;
@@ -104,7 +104,7 @@ fn capped_link_requires_rate() {
     let config = of("link_rate = \"20 MB/s\"\ncongestion = \"capped\"").unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(
         config.links.to("anywhere").congestion,
-        peer_replication::link::congestion::Congestion::Capped(20_000_000)
+        peer_replication::link::Congestion::Capped(20_000_000)
     );
     let faults = of("congestion = \"capped\"").expect_err("which rate?");
     assert!(faults.to_string().contains("`capped` without a link_rate"), "{faults}");

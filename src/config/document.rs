@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_replication::text::size::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
+use peer_replication::text::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
 use toml::de::{DeTable, DeValue};
 
 use crate::config::fault_list::{Codes, FaultList, Located, Node};

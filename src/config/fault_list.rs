@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
 use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 use tokio_util::sync::CancellationToken;
 use toml::de::DeValue;

@@ -7,18 +7,17 @@
 use std::collections::BTreeMap;
 
 use peer_cluster::placement::reach;
-use peer_replication::apply::conflict::{OnConflict, RowCheck};
-use peer_replication::diagnostic::fault::Faults;
+use peer_replication::apply::{OnConflict, RowCheck};
+use peer_replication::diagnostic::Faults;
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, address as address_text};
-use peer_replication::job::pair;
-use peer_replication::job::spec::{
+use peer_replication::job::{
     ApplySpec, Compression, ConnectionLimit, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec,
-    SourceSpec, StartPoint, ThreadLimit,
+    SourceSpec, StartPoint, ThreadLimit, pair,
 };
-use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
-use peer_replication::text::size::{RATE_FORM, TIME_FORM, parse_rate, parse_time_ms};
+use peer_replication::text::{RATE_FORM, TIME_FORM, parse_rate, parse_time_ms};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::document::{Section, parse};

@@ -4,8 +4,8 @@
 //! Schema changes can also be skipped by listing them in `[filter] skip`.
 
 use itertools::Itertools;
-use peer_replication::ddl::policy::{DdlAction, DdlPolicy};
-use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::ddl::{DdlAction, DdlPolicy};
+use peer_replication::stream::DdlKind;
 use strum::VariantArray;
 
 use crate::config::document::{Section, lookup_choice};
@@ -77,8 +77,8 @@ fn refuse_skip(found: &Located<String>, faults: &mut FaultList) {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::ddl::policy::DdlAction;
-    use peer_replication::stream::schema_change::DdlKind;
+    use peer_replication::ddl::DdlAction;
+    use peer_replication::stream::DdlKind;
 
     use crate::config::job::parse_job;
 

@@ -3,10 +3,9 @@
 //! Called by `config::job`. Passwords are read here and never printed.
 
 use peer_flow::login::secrets;
+use peer_replication::job::StartPoint;
 use peer_replication::job::database::{DatabaseSpec, GROUP_PREFIX, Secret, TlsMode};
-use peer_replication::job::spec::StartPoint;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{BinlogPosition, TransactionSet};
 use peer_replication::text::wall_time;
 use toml::de::DeValue;
 

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peer_replication::job::kafka::spec::{
+use peer_replication::job::kafka::topic::{TopicTemplate, is_topic_name};
+use peer_replication::job::kafka::{
     BinaryMode, CanalSpec, ColumnLists, ContextHeaders, DebeziumSpec, DebeziumVersion, DecimalMode, EnumMode, MaxwellSpec,
     NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ZeroDates,
 };
-use peer_replication::job::kafka::topic::{TopicTemplate, is_topic_name};
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;

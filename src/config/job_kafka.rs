@@ -3,11 +3,9 @@
 //! Called by `config::job`. What the records look like is read by `config::job_format`.
 
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
-use peer_replication::job::kafka::kafka_sink::{
-    KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings,
-};
-use peer_replication::job::spec::{SinkSpec, SinkTaskSpec};
-use peer_replication::text::size::{TIME_FORM, parse_time_ms};
+use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
+use peer_replication::job::{SinkSpec, SinkTaskSpec};
+use peer_replication::text::{TIME_FORM, parse_time_ms};
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;

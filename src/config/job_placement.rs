@@ -4,7 +4,7 @@
 //! `operator` and `value`. `peer_cluster::placement::constraint` defines what the tests mean.
 
 use peer_cluster::placement::constraint::{CONSTRAINTS_MAX, check, check_affinity, check_name};
-use peer_replication::job::spec::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
+use peer_replication::job::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
 use toml::de::DeValue;
 
 use crate::config::document::Section;
@@ -89,7 +89,7 @@ fn keys(more: &[&'static str]) -> Vec<&'static str> {
         .collect()
 }
 
-fn note(block: &Section<'_, '_>, found: Vec<peer_replication::diagnostic::fault::Fault>, faults: &mut FaultList) {
+fn note(block: &Section<'_, '_>, found: Vec<peer_replication::diagnostic::Fault>, faults: &mut FaultList) {
     let (key, at) = block.location();
     for fault in found {
         faults.add_external(at.unwrap_or_default(), &key, fault);

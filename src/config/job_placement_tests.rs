@@ -1,6 +1,6 @@
 //! Tests of the valid and invalid forms of constraints, affinities and spreads.
 
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 
 use crate::config::fault_list::tests::lines;
 use crate::config::job::parse_job;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use peer_cluster::job_table::failure::MOVES_MAX;
+use peer_cluster::job_table::MOVES_MAX;
 use peer_replication::job::job_file::format_ms;
-use peer_replication::job::policy::{ReschedulePolicy, RestartPolicy};
-use peer_replication::text::size::format_time;
+use peer_replication::job::{ReschedulePolicy, RestartPolicy};
+use peer_replication::text::format_time;
 
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};
@@ -122,8 +122,7 @@ pub(super) fn ms_or(found: Option<&Located<Duration>>, default: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::job::policy::{ReschedulePolicy, RestartPolicy};
-    use peer_replication::job::spec::JobSpec;
+    use peer_replication::job::{JobSpec, ReschedulePolicy, RestartPolicy};
 
     use crate::config::job::parse_job;
 

@@ -2,10 +2,10 @@
 //!
 //! Called by the command layer. `peer_cluster::job_table::operations::set` then changes the spec.
 
-use peer_replication::apply::conflict::{OnConflict, RowCheck};
-use peer_replication::diagnostic::fault::Faults;
-use peer_replication::job::setting::Setting;
-use peer_replication::text::size::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
+use peer_replication::apply::{OnConflict, RowCheck};
+use peer_replication::diagnostic::Faults;
+use peer_replication::job::Setting;
+use peer_replication::text::{RATE_FORM, SIZE_FORM, TIME_FORM, format_size, parse_rate, parse_size, parse_time_ms};
 
 use crate::config::document::lookup_choice;
 use crate::config::fault_list::{FaultList, JOB};
@@ -114,7 +114,7 @@ fn refuse(faults: &mut FaultList, key: &str, found: &str, expected: &str, fix: &
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::apply::conflict::RowCheck;
+    use peer_replication::apply::RowCheck;
 
     use super::*;
 

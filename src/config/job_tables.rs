@@ -6,15 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::scope::rule::TableRule;
 use peer_replication::scope::selection::{NAME_PATTERNS_MAX, Selection, too_many_patterns};
-use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::scope::{NamePattern, ProtectedSchemas, Renaming, TablePattern, TableRule};
+use peer_replication::stream::DdlKind;
+use peer_schema::filter::FILTER_BYTES_MAX;
 use peer_schema::filter::parse::parse;
-use peer_schema::filter::row_filter::FILTER_BYTES_MAX;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::mapping::RowKind;
+use peer_schema::table::RowKind;
 use strum::VariantArray;
 
 use crate::config::document::Section;

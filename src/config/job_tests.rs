@@ -1,11 +1,11 @@
 //! Tests of valid and invalid job files.
 
-use peer_replication::apply::conflict::{OnConflict, RowCheck};
-use peer_replication::ddl::policy::DdlAction;
+use peer_replication::apply::{OnConflict, RowCheck};
+use peer_replication::ddl::DdlAction;
 use peer_replication::job::database::{Secret, TlsMode};
 use peer_replication::job::job_file::JobFile;
-use peer_replication::job::spec::{ExistingTable, StartPoint};
-use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::job::{ExistingTable, StartPoint};
+use peer_replication::stream::DdlKind;
 
 use super::*;
 use crate::config::fault_list::tests::lines;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use peer_flow::login::secrets::{NAME_FORM, is_name};
-use peer_schema::table::transform::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
+use peer_schema::table::{ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, Constant, Mask, OnDelete, Transforms};
 
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};

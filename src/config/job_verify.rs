@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use peer_replication::verify::continuous::ContinuousSpec;
+use peer_replication::verify::ContinuousSpec;
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::link::congestion::Congestion;
-use peer_replication::text::label::{LABEL_FORM, is_label};
-use peer_replication::text::size::{RATE_FORM, parse_rate};
+use peer_replication::link::Congestion;
+use peer_replication::text::{LABEL_FORM, RATE_FORM, is_label, parse_rate};
 
 use crate::config::document::Section;
 use crate::config::fault_list::{FaultList, Located};

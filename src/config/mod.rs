@@ -6,7 +6,7 @@ pub(crate) mod cluster_rules;
 mod document;
 mod fault_list;
 pub mod flags;
-pub mod identifier;
+mod identifier;
 pub mod job;
 mod job_ddl;
 pub(crate) mod job_endpoint;

@@ -7,12 +7,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use peer_cluster::alert::delivery::AlertFilter;
-use peer_cluster::alert::notification::{NOTIFICATION_FIELDS, fill_template};
-use peer_cluster::alert::rule::AlertRule;
-use peer_replication::text::job_pattern::JobPattern;
-use peer_replication::text::label::{LABEL_FORM, is_label};
-use peer_replication::text::size::{TIME_FORM, parse_time_ms};
+use peer_cluster::alert::{AlertFilter, AlertRule, NOTIFICATION_FIELDS, fill_template};
+use peer_replication::text::{JobPattern, LABEL_FORM, TIME_FORM, is_label, parse_time_ms};
 use url::{Position, Url};
 
 use crate::config::document::Section;

@@ -1,8 +1,7 @@
 //! The state of a conversion: the job.toml being generated, and the warnings and faults found in the DTLE file.
 
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::job::job_file::JobFile;
 
 /// Maximum number of faults to list. A file with more warnings than this is refused.

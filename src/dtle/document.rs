@@ -1,10 +1,9 @@
 //! A Nomad job as a tree in which each value records its line number. The typed getters track which keys have been read.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::REDACTED;
-use peer_replication::serialization::object_entries::read_entries;
+use peer_replication::serialization::read_entries;
 use serde_json::Value;
 use serde_json::value::RawValue;
 

@@ -4,7 +4,7 @@ use hcl_edit::Span;
 use hcl_edit::expr::{Expression, ObjectKey};
 use hcl_edit::structure::{Block, Structure};
 use hcl_edit::template::Element;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::Fault;
 use serde_json::Value;
 
 use crate::dtle::document::{DocumentNode, LineIndex, NodeContent, syntax_fault};

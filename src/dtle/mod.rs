@@ -17,8 +17,8 @@ mod two_way;
 use std::sync::LazyLock;
 
 use peer_replication::check::finding::Finding;
-use peer_replication::diagnostic::fault::{Fault, Faults};
-use peer_replication::job::spec::{JobSpec, StartPoint};
+use peer_replication::diagnostic::{Fault, Faults};
+use peer_replication::job::{JobSpec, StartPoint};
 use regex::Regex;
 use tokio_util::sync::CancellationToken;
 

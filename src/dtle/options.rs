@@ -3,9 +3,9 @@
 
 use std::mem::swap;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::StartPoint;
 use peer_replication::job::job_file::start_value;
-use peer_replication::job::spec::StartPoint;
 use serde_json::json;
 
 use crate::dtle::conversion::Conversion;

@@ -1,8 +1,8 @@
 //! Converts Nomad's part of a job: groups and tasks, constraints, affinities, spreads, and the policies for failures.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::job_file::{JobFile, format_ms};
-use peer_replication::job::spec::{Affinity, Constraint, Task};
+use peer_replication::job::{Affinity, Constraint, Task};
 use serde_json::{Map, Value, json};
 
 use crate::dtle::conversion::Conversion;

@@ -1,6 +1,6 @@
 //! Tests of both DTLE dialects in both syntaxes, and of the messages about unsupported options.
 
-use peer_replication::apply::conflict::OnConflict;
+use peer_replication::apply::OnConflict;
 use peer_replication::job::job_file::JobFile;
 use peer_replication::job::pair;
 use peer_replication::scope::selection::choose_one;

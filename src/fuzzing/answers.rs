@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use peer_kafka::client::fuzz_entry::decode_responses;
-use peer_kafka::state::meta::MetaContent;
+use peer_kafka::state::MetaContent;
 use peer_mysql::session::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;

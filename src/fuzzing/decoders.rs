@@ -2,16 +2,14 @@
 
 use bytes::Bytes;
 use peer_mysql::source::binlog::fuzz_entry::changes_in;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_replication::wire::batch::decode_batch;
-use peer_replication::wire::frame::Frame;
+use peer_replication::stream::{TransactionId, TransactionSet};
+use peer_replication::wire::{Frame, decode_batch};
 use peer_schema::json::tree::{JsonTree, normal_form};
 use peer_schema::json::{diff, text};
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::RowLayout;
-use peer_schema::row::value::Value;
+use peer_schema::row::{RowLayout, Value};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::transport::message::{
     GossipPacket, Hello, HelloResponse, Message, Request, Response, SinkToSource, SourceToSink, Subscribe, TableSync,

@@ -1,27 +1,20 @@
 //! Fuzz targets for statements, table definitions, job files and the tables that peers merge.
 
-use peer_cluster::access::provenance::Provenance;
-use peer_cluster::access::revocation::RevocationList;
-use peer_cluster::access::token::TokenTable;
+use peer_cluster::access::{Provenance, RevocationList, TokenTable};
+use peer_cluster::job_table::HoldKind;
 use peer_cluster::job_table::merge::{effective, merge};
 use peer_cluster::job_table::operations::{self, Actor};
-use peer_cluster::job_table::record::HoldKind;
 use peer_cluster::record_admission::admit;
-use peer_replication::check::grants::JobGrants;
-use peer_replication::ddl::scope::ReplicatedNames;
-use peer_replication::ddl::statement;
-use peer_replication::text::label::Label;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::collation::SqlCollation;
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::safety::{Circumstances, row_risk, unportable_columns};
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::session::DdlSession;
-use peer_schema::definition::translate::for_target;
-use peer_schema::definition::{StatementContext, TableDefinition};
+use peer_replication::check::JobGrants;
+use peer_replication::ddl::{ReplicatedNames, statement};
+use peer_replication::text::Label;
+use peer_schema::definition::{
+    ChangeIntent, Circumstances, DdlSession, ServerVersion, SqlCollation, StatementContext, TableChange, TableDefinition,
+    for_target, row_risk, unportable_columns,
+};
 use peer_schema::filter::parse;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::config::job::parse_job;
 

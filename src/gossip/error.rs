@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use thiserror::Error;
 
 use crate::transport::error::TransportError;

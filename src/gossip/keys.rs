@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::job_table::TaskBrief;
 use peer_cluster::membership::member::TaskCounts;
 use peer_replication::ids::{Generation, JobName, NodeId};
-use peer_replication::job::spec::Task;
-use peer_replication::secret::secret_inventory::SecretInventory;
+use peer_replication::job::Task;
+use peer_replication::secret::SecretInventory;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

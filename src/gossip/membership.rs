@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use peer_cluster::membership::member::Member;
 use peer_replication::ids::{Generation, JobName, NodeId};
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

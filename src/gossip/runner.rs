@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
+use peer_cluster::membership::LinkSilence;
 use peer_cluster::membership::member::Member;
-use peer_cluster::membership::silence::LinkSilence;
 use peer_flow::metrics::COMPONENT_FAILURES;
 use peer_flow::timer::ticker;
 use peer_replication::backoff::Backoff;

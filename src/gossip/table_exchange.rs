@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::ownership::first_sync::FirstSync;
-use peer_cluster::ownership::nomination::PROTECTION;
+use peer_cluster::ownership::{FirstSync, PROTECTION};
 use peer_flow::timer::ticker;
 use peer_replication::ids::NodeId;
 use peer_schema::stable_hash::hash64;

@@ -42,7 +42,7 @@ const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Timeout for one message, including the time that the other peer spends merging.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < peer_replication::wire::frame::DATA_BYTES_MAX);
+const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < peer_replication::wire::DATA_BYTES_MAX);
 
 /// The interface that the table exchange needs from the job table.
 pub trait SharedJobTable: Send + Sync {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::ownership::FirstSync;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -4,17 +4,17 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use peer_cluster::access::caller::Caller;
+use peer_cluster::access::Caller;
 use peer_cluster::supervision::PeerStage;
 use peer_flow::login::credentials;
 use peer_flow::login::secrets::KnownPassword;
 use peer_mysql::verify::comparison::await_applied;
-use peer_replication::check::report::Checks;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::check::Checks;
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::{Incarnation, JobId};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_replication::verify::report::{VerifyReport, VerifyRequest};
+use peer_replication::job::JobSpec;
+use peer_replication::stream::{TransactionId, TransactionSet};
+use peer_replication::verify::{VerifyReport, VerifyRequest};
 use tempfile::TempDir;
 use tokio_util::task::AbortOnDropHandle;
 

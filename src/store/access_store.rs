@@ -5,10 +5,8 @@
 //! in three lists: successful commands, refused or failed commands, and requests from other peers. A caller therefore cannot
 //! evict the record of successful commands by sending requests that are refused.
 
-use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED};
-use peer_cluster::access::revocation::RevocationList;
-use peer_cluster::access::token::TokenTable;
-use peer_flow::disk::error::StoreError;
+use peer_cluster::access::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED, RevocationList, TokenTable};
+use peer_flow::disk::StoreError;
 use peer_replication::ids::NodeId;
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
 

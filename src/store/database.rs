@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::{fs, io};
 
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_flow::disk::files::{create_dir, failed, sync_folder};
 use peer_replication::ids::{ClusterId, Generation, NodeId};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, WriteTransaction};

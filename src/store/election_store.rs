@@ -1,8 +1,8 @@
 //! This peer's votes in elections. A vote counts only once it is on disk. Votes are never deleted, because fencing tokens would
 //! then repeat.
 
-use peer_cluster::election::paxos::{PaxosAcceptor, Proposal};
-use peer_flow::disk::error::StoreError;
+use peer_cluster::election::{PaxosAcceptor, Proposal};
+use peer_flow::disk::StoreError;
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition};
 
 use crate::store::Store;

@@ -1,7 +1,7 @@
 //! The job table and the store as version 0.1.0 wrote them. The golden files never change (docs/reference/stability.md).
 
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{hash, table_hash};
-use peer_cluster::job_table::record::JobRecord;
 use peer_replication::ids::NodeId;
 
 use crate::store::Store;

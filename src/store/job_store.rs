@@ -4,7 +4,7 @@
 //! unchanged and reported. It blocks neither startup nor the other jobs, and the job is recovered from another peer's copy of the
 //! table. This module does not merge records.
 
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_replication::ids::JobName;
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;

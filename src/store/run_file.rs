@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_flow::disk::files::{failed, sync_folder};
 use serde::{Deserialize, Serialize};
 

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use peer_cluster::access::revocation::RevocationList;
+use peer_cluster::access::RevocationList;
 use peer_replication::ids::NodeId;
-use peer_replication::link::congestion::Congestion;
+use peer_replication::link::Congestion;
 
 use crate::transport::key::ClusterKey;
 use crate::transport::message;

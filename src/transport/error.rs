@@ -7,10 +7,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use peer_flow::error::FlowError;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::wire::error::WireError;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::wire::WireError;
 use thiserror::Error;
 
 use crate::transport::key::KeyError;

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;
 use quinn::Connection;
 

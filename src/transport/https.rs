@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
+use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::{fmt, fs};
 
 use data_encoding::BASE64;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{ClusterId, NodeId};
 use peer_schema::stable_hash::hex256;
 use rcgen::{

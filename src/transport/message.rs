@@ -7,32 +7,22 @@
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use peer_cluster::access::audit::{AuditRecord, AuditSeen};
-use peer_cluster::access::revocation::RevocationList;
-use peer_cluster::access::token::TokenTable;
-use peer_cluster::alert::health::PeerHealth;
-use peer_cluster::election::paxos::{PaxosAcceptor, Proposal};
-use peer_cluster::job_table::task_report::TaskReport;
-use peer_replication::apply::conflict::TargetInspection;
-use peer_replication::check::report::{CheckReport, CheckRequest};
-use peer_replication::check::table_plan::TablesPlan;
-use peer_replication::cutover::server_command::{ServerCommand, ServerReply};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::{AuditRecord, AuditSeen, RevocationList, TokenTable};
+use peer_cluster::alert::PeerHealth;
+use peer_cluster::election::{PaxosAcceptor, Proposal};
+use peer_cluster::job_table::TaskReport;
+use peer_replication::apply::TargetInspection;
+use peer_replication::check::{CheckReport, CheckRequest, TablesPlan};
+use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Disposition, Fault};
 use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::{ErrorReport, PreparedWait};
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::stream::progress::Progress;
-use peer_replication::stream::progress_edit::Resumption;
-use peer_replication::verify::report::{VerifyReport, VerifyRequest};
-use peer_replication::verify::request::{RowsRequest, RowsResponse};
-use peer_replication::wire::codec;
-use peer_replication::wire::error::WireError;
-use peer_replication::wire::frame::{DATA, Frame, body_bytes_max};
-use peer_replication::wire::json::Json;
-use peer_schema::table::schema::TableSchema;
+use peer_replication::job::{ErrorReport, JobSpec, PreparedWait};
+use peer_replication::scope::JobScope;
+use peer_replication::stream::{Progress, Resumption};
+use peer_replication::verify::{RowsRequest, RowsResponse, VerifyReport, VerifyRequest};
+use peer_replication::wire::{DATA, Frame, Json, WireError, body_bytes_max, codec};
+use peer_schema::table::TableSchema;
 
 /// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
 /// mismatch. Peers with a different version are rejected.
@@ -351,7 +341,7 @@ pub enum TableSync {
         names: Vec<JobName>,
     },
     Records {
-        /// The records, each a `peer_cluster::job_table::record::JobRecord` as JSON.
+        /// The records, each a `peer_cluster::job_table::JobRecord` as JSON.
         records: Vec<Vec<u8>>,
     },
     Done,

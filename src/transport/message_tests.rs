@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 
 use data_encoding::HEXLOWER;
-use peer_replication::check::report::CheckPart;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::CheckPart;
+use peer_replication::diagnostic::ErrorCode;
 use proptest::prelude::*;
 
 use super::*;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_replication::ids::NodeId;
-use peer_replication::link::congestion::Congestion;
+use peer_replication::link::Congestion;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ConnectionId, ConnectionIdGenerator, IdleTimeout, Runtime, TokioRuntime, TransportConfig, VarInt};

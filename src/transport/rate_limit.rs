@@ -1,7 +1,7 @@
 //! A rate limit that can be shared and can be changed at run time. It limits either a single job or several senders, such as all
 //! jobs that send to one datacenter.
 //!
-//! It wraps `peer_replication::link::token_bucket::TokenBucket` in a lock and does the waiting. Bytes are charged when they are sent, which
+//! It wraps `peer_replication::link::TokenBucket` in a lock and does the waiting. Bytes are charged when they are sent, which
 //! may overdraw the bucket. A sender waits until that debt is paid off, and only then decides what to send. Data that accumulates
 //! during the wait is therefore sent in one frame. Senders get their turns in call order, and a new rate applies to waiting
 //! senders immediately.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::link::token_bucket::TokenBucket;
+use peer_replication::link::TokenBucket;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
 

@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use peer_cluster::access::provenance::Introducer;
-use peer_cluster::access::revocation::RevocationList;
+use peer_cluster::access::{Introducer, RevocationList};
 use peer_replication::ids::NodeId;
-use peer_replication::text::label::Label;
+use peer_replication::text::Label;
 use quinn::{Connection, ConnectionError};
 use tokio_util::sync::CancellationToken;
 

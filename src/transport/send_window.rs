@@ -5,8 +5,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_replication::link::congestion::Congestion;
-use peer_replication::link::window::send_window;
+use peer_replication::link::{Congestion, send_window};
 use quinn::Connection;
 use quinn::congestion::Controller;
 

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use peer_cluster::access::provenance::Introducer;
+use peer_cluster::access::Introducer;
 use peer_replication::ids::NodeId;
-use peer_replication::link::congestion::Congestion;
-use peer_replication::wire::error::WireError;
-use peer_replication::wire::frame::{Frame, HEADER_BYTES, Header};
+use peer_replication::link::Congestion;
+use peer_replication::wire::{Frame, HEADER_BYTES, Header, WireError};
 use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::time::timeout;
 

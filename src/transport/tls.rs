@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck};
 use peer_replication::ids::NodeId;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};

@@ -1,17 +1,16 @@
 //! P10: bad input of any kind is refused with all its faults named, and changes nothing. Real processes, real servers.
 
-use crate::support;
-
 use std::fs;
 use std::process::Output;
 use std::time::Duration;
 
-use support::accounts;
 use support::cluster::TestCluster;
-use support::guard;
 use support::peers::{PeerGroup, TestPeer, peer_command};
 use support::servers::servers;
 use support::wait::until;
+use support::{accounts, guard};
+
+use crate::support;
 
 fn output_text(output: &Output) -> String {
     format!(

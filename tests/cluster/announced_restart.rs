@@ -3,8 +3,6 @@
 //! The fence counts: one more epoch, won by the same peer, means that nobody else owned the sink in between. That the
 //! wait ends after 90 s is a test of `peer_cluster::ownership::nomination`.
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
@@ -12,6 +10,8 @@ use support::cluster::TestCluster;
 use support::job::JobFile;
 use support::peers::TestPeer;
 use support::wait::until;
+
+use crate::support;
 
 const JOB: &str = "announced";
 /// A job whose owner is killed without an announcement, and the site in which its sink runs.

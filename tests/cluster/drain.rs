@@ -1,7 +1,5 @@
 //! Planned moves under writes: drain of the sink's and of the source's peer, SIGTERM, and leave. `scripts/bench pauses` measures them.
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,6 +7,8 @@ use support::cluster::TestCluster;
 use support::peers::PeerGroup;
 use support::traffic::Traffic;
 use support::wait::until;
+
+use crate::support;
 
 const JOB: &str = "drain";
 const MOVED_WITHIN: Duration = Duration::from_secs(10);

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use peer_flow::sink::{OwnershipStore, Sink};
 use peer_mysql::error::Error;
-use peer_mysql::sink::ownership::store::Ownership;
-use peer_mysql::sink::target::Target;
-use peer_replication::apply::group::Group;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_mysql::sink::Target;
+use peer_mysql::sink::ownership::Ownership;
+use peer_replication::apply::Group;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
 use support::accounts;
 use support::servers::servers;

@@ -1,8 +1,6 @@
 //! What is done to a cluster while its jobs run: the key is rotated, peers are upgraded one after another, strangers flood a port. No job
 //! may notice.
 
-use crate::support;
-
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +13,8 @@ use support::cluster::TestCluster;
 use support::peers::{PeerGroup, TestPeer, peer_command};
 use support::traffic::Traffic;
 use support::wait::until;
+
+use crate::support;
 
 /// Guess: many times what a step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -2,14 +2,14 @@
 //!
 //! `scripts/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
 
-use crate::support;
-
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
 use support::peers::{PeerGroup, TestPeer};
 use support::wait::until;
+
+use crate::support;
 
 const JOBS: usize = 1_000;
 const PEERS: usize = 5;

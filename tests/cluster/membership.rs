@@ -12,10 +12,10 @@ use peer::gossip::keys::{Profile, TASK_BYTES_MAX, VALUE_BYTES_MAX};
 use peer::gossip::membership::GOSSIP_INTERVAL;
 use peer::gossip::{Departure, Fact, GossipError, Membership, MembershipConfig, TaskFact};
 use peer::transport::message::{GossipPacket, StreamKind};
-use peer_cluster::job_table::task_report::TaskBrief;
+use peer_cluster::job_table::TaskBrief;
 use peer_cluster::membership::member::{Member, MemberState, TaskCounts};
 use peer_replication::ids::{Epoch, Generation, JobName};
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 
 use crate::support::gossip_node;
 

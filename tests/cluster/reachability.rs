@@ -2,8 +2,6 @@
 //!
 //! All peers of the test are on one machine; what one of them lacks is the password, which it takes from its environment.
 
-use crate::support;
-
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -14,6 +12,8 @@ use support::cluster::TestCluster;
 use support::peers::{TestPeer, peer_command};
 use support::servers::{Server, servers};
 use support::wait::until;
+
+use crate::support;
 
 const JOB: &str = "reach";
 const VARIABLE: &str = "PEER_SECRET_REACH";

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_schema::stable_hash::hex256;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use peer::store::database::FILE_NAME;
 use peer::store::{RunFile, Store};
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_replication::ids::{Generation, JobName, NodeId};
 use serde_json::{Value, json};
 

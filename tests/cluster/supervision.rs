@@ -1,7 +1,5 @@
 //! Every component of a real peer is made to fail (`actors::supervisor::fault_injection`). The list of components comes from the peer.
 
-use crate::support;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,10 +8,11 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use serde_json::Value;
-use tempfile::TempDir;
-
 use support::peers::{PeerGroup, TestPeer};
 use support::wait::until;
+use tempfile::TempDir;
+
+use crate::support;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 

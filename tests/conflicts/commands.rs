@@ -1,13 +1,12 @@
 //! Rows that do not fit, as a person meets them: real servers, real peers, every command (docs/algorithms/fenced-commit.md#counts).
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
-
 use support::cluster::TestCluster;
 use support::servers::servers;
+
+use crate::support;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -3,16 +3,14 @@
 use peer_flow::sink::Sink;
 use peer_mysql::error::Error;
 use peer_mysql::session::Session;
-use peer_mysql::sink::ownership::conflict_store;
-use peer_mysql::sink::ownership::meta::Meta;
-use peer_mysql::sink::target::Target;
-use peer_replication::apply::conflict::{Conflict, ConflictList, ConflictPolicy, OnConflict, RowCheck};
-use peer_replication::apply::group::Group;
+use peer_mysql::sink::Target;
+use peer_mysql::sink::ownership::{Meta, conflict_store};
+use peer_replication::apply::{Conflict, ConflictList, ConflictPolicy, Group, OnConflict, RowCheck};
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::{Skip, Skips};
-use peer_replication::stream::item::Chunk;
-use peer_schema::row::change::Change;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::stream::Chunk;
+use peer_schema::row::Change;
+use peer_schema::table::{SchemaId, TableSchema};
 use support::servers::servers;
 use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
 
@@ -157,8 +155,7 @@ async fn conflict_record_keeps_both_row_images_in_column_order() {
         .await
         .expect("decided");
     let conflict = &records(&fixture).await.conflicts[0];
-    let image =
-        |id: i32, v: i32| peer_replication::apply::conflict::RowDisplay(vec![("id".into(), id.into()), ("v".into(), v.into())]);
+    let image = |id: i32, v: i32| peer_replication::apply::RowDisplay(vec![("id".into(), id.into()), ("v".into(), v.into())]);
     assert_eq!(conflict.incoming.before, Some(image(2, 2)));
     assert_eq!(conflict.incoming.after, Some(image(2, 9)));
     assert_eq!(conflict.found, [image(2, 7)]);

@@ -3,16 +3,11 @@
 use std::time::Duration;
 
 use peer_mysql::session::Session;
-use peer_mysql::sink::target::Target;
-use peer_mysql::source::binlog::dump_connection::ReaderOptions;
-use peer_mysql::source::binlog::reader::BinlogReader;
-use peer_mysql::source::binlog::scope::Scope;
-use peer_replication::stream::item::TxnPart;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::row::change::Change;
-use peer_schema::table::schema::SchemaId;
+use peer_mysql::sink::Target;
+use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope};
+use peer_replication::stream::{Origin, ReaderEvent, TransactionSet, TxnPart};
+use peer_schema::row::Change;
+use peer_schema::table::SchemaId;
 use tokio::time::timeout;
 
 use crate::support::servers::servers;

@@ -2,11 +2,11 @@
 
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
+use peer_mysql::source::chunks::{KeyRange, ReadOutcome};
 use peer_schema::json::text;
 use peer_schema::json::tree::{self, JsonTree};
+use peer_schema::row::RowLayout;
 use peer_schema::row::key::{KeyOrder, compare, key_of};
-use peer_schema::row::layout::RowLayout;
 use support::copy::CopyFixture;
 use support::servers::servers;
 

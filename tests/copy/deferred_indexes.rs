@@ -1,12 +1,12 @@
 //! Tables that are copied without their plain indexes, between real peers: whatever happens meanwhile, they end with those of the source.
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::servers;
+
+use crate::support;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The start of the statement that builds the indexes.

@@ -4,12 +4,12 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_flow::sink::Sink;
 use peer_mysql::error::Error;
-use peer_mysql::sink::writer::commit_queue::Work;
-use peer_replication::apply::group::Group;
+use peer_mysql::sink::writer::Work;
+use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
-use peer_replication::stream::item::Chunk;
-use peer_schema::row::change::Key;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::stream::Chunk;
+use peer_schema::row::Key;
+use peer_schema::table::SchemaId;
 use support::servers::servers;
 use support::target::{TargetFixture, await_uncommitted_value, complete, gtids, mismatch, row, submit};
 

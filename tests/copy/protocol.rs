@@ -5,18 +5,15 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer_flow::byte_channel::channel;
-use peer_flow::source::channels::{InterleaveView, MinimalTables, Outgoing, SourceHeartbeat};
-use peer_flow::source::series::CopySeries;
+use peer_flow::source::{CopySeries, InterleaveView, MinimalTables, Outgoing, SourceHeartbeat};
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::heartbeat;
-use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome};
 use peer_mysql::source::session::check_server;
-use peer_mysql::stages::chunk_tasks::ChunkTasks;
-use peer_mysql::stages::image_minimizer::ImageMinimizer;
 use peer_mysql::stages::interleave_stage::{self, InterleaveArgs};
-use peer_mysql::stages::projector::Projector;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_mysql::stages::{ChunkTasks, ImageMinimizer, Projector};
+use peer_replication::diagnostic::Disposition;
+use peer_replication::stream::{PositionForm, TransactionSet};
 use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;
 use support::target::database;
@@ -171,7 +168,7 @@ async fn ddl_during_a_read_discards_the_chunk() {
         .await
         .expect("an outcome");
     fixture.chunks.session().execute("COMMIT").await.expect("closes the view");
-    assert_eq!(selected, peer_mysql::source::chunks::chunk_reader::Selected::Discarded);
+    assert_eq!(selected, peer_mysql::source::chunks::Selected::Discarded);
 }
 
 #[tokio::test]
@@ -379,7 +376,7 @@ type Running = (
 );
 
 /// Asked only when definitions change.
-fn job_spec() -> peer_replication::job::spec::JobSpec {
+fn job_spec() -> peer_replication::job::JobSpec {
     let end =
         |section: &str| format!("[{section}]\nkind = \"mysql\"\nhost = \"{section}\"\nport = 1\nuser = \"u\"\npassword = \"\"\n");
     let tables = "[[tables]]\nschema = \"s\"\ntable = \"t\"\n";
@@ -388,8 +385,8 @@ fn job_spec() -> peer_replication::job::spec::JobSpec {
 
 fn start_stage(
     source: peer_replication::job::database::DatabaseSpec,
-    interleaver: peer_mysql::stages::interleaver::Interleaver,
-    mut reader: peer_mysql::source::binlog::reader::BinlogReader,
+    interleaver: peer_mysql::stages::Interleaver,
+    mut reader: peer_mysql::source::binlog::BinlogReader,
     sink: support::copy::Sink,
 ) -> Running {
     let (events_out, events) = channel(8 << 20, 1024);
@@ -398,7 +395,7 @@ fn start_stage(
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
     let merging = interleave_stage::run(InterleaveArgs {
         urgency: Default::default(),
-        held: peer_replication::resync::held_chunks::HeldChunks::default(),
+        held: peer_replication::resync::HeldChunks::default(),
         answers: watch::Sender::default(),
         catalog: Default::default(),
         unfinished: Default::default(),

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
-use peer_mysql::sink::writer::commit_queue::Work;
-use peer_mysql::source::chunks::chunk_reader::ChunkReader;
-use peer_replication::apply::conflict::RowCheck;
-use peer_replication::job::spec::{ApplySpec, ConnectionLimit, ThreadLimit};
+use peer_mysql::sink::writer::Work;
+use peer_mysql::source::chunks::ChunkReader;
+use peer_replication::apply::RowCheck;
+use peer_replication::job::{ApplySpec, ConnectionLimit, ThreadLimit};
 use tokio::task::JoinSet;
 
 use crate::support::log::capture_log;

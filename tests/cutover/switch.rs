@@ -10,12 +10,10 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
-use crate::support::accounts;
 use crate::support::cluster::{LockGuard, TestCluster};
-use crate::support::guard;
-use crate::support::servers::RestoreWritable;
-use crate::support::servers::{self, Server};
+use crate::support::servers::{self, RestoreWritable, Server};
 use crate::support::wait::until;
+use crate::support::{accounts, guard};
 
 const READ_ONLY: u16 = 1290;
 

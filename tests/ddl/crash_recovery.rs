@@ -1,7 +1,5 @@
 //! Kills of the sink's peer around schema changes: each is carried out once, nothing is lost.
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,6 +7,8 @@ use support::cluster::TestCluster;
 use support::peers::PeerGroup;
 use support::servers::servers;
 use support::wait::{has_applied, until};
+
+use crate::support;
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(180);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::ColumnKind;
+use peer_schema::table::ColumnKind;
 use support::accounts;
 use support::cluster::TestCluster;
 use support::servers::servers;

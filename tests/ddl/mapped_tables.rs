@@ -1,13 +1,13 @@
 //! Schema changes of tables that are not on the target as on the source: other names, columns, rows, kinds.
 
-use crate::support;
-
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::{Server, servers};
+
+use crate::support;
 
 /// For what takes a second or two on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row, Value};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::runtime::{Builder, Runtime};

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use serde_json::Value;
 
 use crate::differential::consumer::Consumer;

@@ -1,9 +1,8 @@
 //! What docs/guides/row-filters.md says a `where` may say: each example there is taken or refused as it says, and each function is named there.
 
-use peer_schema::filter::row_filter::RowFilter;
-use peer_schema::filter::type_check::FUNCTIONS;
+use peer_schema::filter::{FUNCTIONS, RowFilter};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 const PAGE: &str = include_str!("../../docs/guides/row-filters.md");
 

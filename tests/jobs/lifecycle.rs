@@ -6,8 +6,8 @@ use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;
 use peer_cluster::job_table::merge::{EffectiveState, PAST_MAX, effective, hash, merge};
 use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResult};
-use peer_cluster::job_table::record::{Claim, HoldKind, JobRecord};
 use peer_cluster::job_table::versions::{PAST_SPEC_BYTES_MAX, VersionError};
+use peer_cluster::job_table::{Claim, HoldKind, JobRecord};
 use peer_replication::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
 use serde_json::{Value, json};
 

@@ -1,7 +1,5 @@
 //! P3, P5 to P9 with real peers and real servers: placement, holds, memory, rate, lag, and errors that stop a job.
 
-use crate::support;
-
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -9,6 +7,8 @@ use support::cluster::TestCluster;
 use support::peers::unused_address;
 use support::relay::Relay;
 use support::wait::until;
+
+use crate::support;
 
 const EQUAL_LIMIT: Duration = Duration::from_secs(15);
 

@@ -1,7 +1,5 @@
 //! A job that runs gets other tables: those that come or change are copied, all others stream on, and both sides end equal.
 
-use crate::support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,6 +10,8 @@ use support::cluster::TestCluster;
 use support::servers::servers;
 use support::traffic::Traffic;
 use support::wait::{has_applied, until};
+
+use crate::support;
 
 const JOB: &str = "living";
 /// Rows of the table that comes into a running job.

@@ -1,8 +1,6 @@
 //! What people ask of a job's target, with real peers: shut it while the owner is frozen, adopt what another cluster left,
 //! forget it.
 
-use crate::support;
-
 use std::time::Duration;
 
 use serde_json::Value;
@@ -13,6 +11,8 @@ use support::peers::{PeerGroup, TestPeer};
 use support::servers::servers;
 use support::traffic::Traffic;
 use support::wait::{has_applied, until};
+
+use crate::support;
 
 const JOB: &str = "orders";
 const SOON: Duration = Duration::from_secs(30);

@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer_kafka::client::cluster::ReadLimit;
-use peer_kafka::client::error::ClientError;
-use peer_kafka::client::producer::{KafkaProducer, ProducerSettings};
+use peer_kafka::client::{ClientError, KafkaProducer, ProducerSettings, ReadLimit};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 

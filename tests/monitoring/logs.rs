@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use peer_flow::error::FlowError;
 use peer_mysql::error::{Error, MismatchedRow};
-use peer_replication::apply::conflict::ConflictKind;
+use peer_replication::apply::ConflictKind;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use serde_json::Value;
 
 use crate::support::accounts::PASSWORD;

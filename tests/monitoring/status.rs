@@ -1,18 +1,17 @@
 //! What `status` says to somebody who was woken up: who is in the way, how far a job is that stands, and who is gone for good.
 
-use crate::support;
-
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
-
 use support::accounts;
 use support::cluster::TestCluster;
 use support::peers::{PeerGroup, TestPeer};
 use support::servers::{self, servers};
 use support::wait::until;
+
+use crate::support;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

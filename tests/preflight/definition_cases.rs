@@ -1,10 +1,9 @@
 //! Tables that the target does not take as they are: each is told before there is a job, and behind it stands the same table with the way
 //! out that was told.
 
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::Secret;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer_replication::scope::rule::TableRule;
+use peer_replication::scope::{NamePattern, Renaming, TablePattern, TableRule};
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::report::{CheckPart, CheckReport, CheckRequest, SourceFacts};
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{CheckPart, CheckReport, CheckRequest, SourceFacts};
+use peer_replication::job::JobSpec;
 
 use super::fixture::{CheckFixture, now_us};
 use crate::support::cluster::TestCluster;

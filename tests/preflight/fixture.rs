@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::report::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
+use peer_replication::job::JobSpec;
 
 use crate::support::schema::TestSchema;
 use crate::support::servers::{Server, servers};

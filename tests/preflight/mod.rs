@@ -17,7 +17,7 @@ mod unsupported_servers;
 use peer_cluster::check::cluster;
 use peer_mysql::preflight::check_source;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::report::{CheckPart, CheckRequest, ClockReading};
+use peer_replication::check::{CheckPart, CheckRequest, ClockReading};
 use support::servers;
 
 use fixture::{Case, CheckFixture, case};

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer_mysql::source::binlog::dump_connection::ReaderOptions;
-use peer_mysql::source::binlog::reader::BinlogReader;
-use peer_mysql::source::binlog::scope::Scope;
+use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope};
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::job::database::Secret;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
 use crate::support::servers::servers;

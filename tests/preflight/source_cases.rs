@@ -1,11 +1,9 @@
 //! What can be wrong on the source.
 
 use peer_replication::job::database::{Secret, TlsMode};
-use peer_replication::job::spec::{JobSpec, StartPoint};
-use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer_replication::scope::rule::TableRule;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::{JobSpec, StartPoint};
+use peer_replication::scope::{NamePattern, Renaming, TablePattern, TableRule};
+use peer_replication::stream::{BinlogPosition, TransactionSet};
 use peer_schema::sql::name::TableName;
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};

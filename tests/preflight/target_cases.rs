@@ -1,9 +1,8 @@
 //! What can be wrong on the target, and between the two.
 
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::{Secret, TlsMode};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::pattern::{NamePattern, Renaming, TablePattern};
-use peer_replication::scope::rule::TableRule;
+use peer_replication::scope::{NamePattern, Renaming, TablePattern, TableRule};
 
 use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;

@@ -3,7 +3,7 @@
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::report::{CheckPart, CheckRequest};
+use peer_replication::check::{CheckPart, CheckRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use peer::cli::args::Cli;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 
 /// The parts of a page, in this order.
 const SECTIONS: &[&str] = &["## Usual causes", "## What to do", "## Resulting state"];

@@ -7,20 +7,16 @@ use peer_flow::sink::Sink;
 use peer_mysql::error::Error;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::sink::rows::apply_session::ApplySession;
-use peer_mysql::sink::target::Target;
-use peer_mysql::source::binlog::dump_connection::{ReaderOptions, replica_uuid, server_id};
-use peer_mysql::source::binlog::reader::BinlogReader;
-use peer_mysql::source::binlog::scope::Scope;
-use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer_replication::apply::group::Group;
+use peer_mysql::sink::Target;
+use peer_mysql::sink::rows::ApplySession;
+use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope, replica_uuid, server_id};
+use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome};
+use peer_replication::apply::Group;
 use peer_replication::ids::{ClusterId, Seq};
-use peer_replication::stream::item::{Chunk, CopyPlan, TxnPart};
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::row::minimal_image::MinimalImages;
+use peer_replication::stream::{Chunk, CopyPlan, ReaderEvent, TransactionSet, TxnPart};
+use peer_schema::row::MinimalImages;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
@@ -739,7 +735,7 @@ async fn large_transaction_applies_without_the_row_event_privilege() {
 async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table() {
     let fixture = TargetFixture::new("copy").await;
     let mut target = fixture.copying("a").await;
-    let high = peer_schema::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
+    let high = peer_schema::row::Key(vec![2i32.to_le_bytes().to_vec()]);
     let chunk = Chunk {
         table: SchemaId(0),
         low: None,

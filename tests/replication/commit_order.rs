@@ -5,10 +5,10 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_flow::sink::Sink;
-use peer_mysql::sink::target::Target;
-use peer_mysql::sink::writer::commit_queue::Work;
+use peer_mysql::sink::Target;
+use peer_mysql::sink::writer::Work;
 use peer_replication::ids::Seq;
-use peer_schema::row::change::Change;
+use peer_schema::row::Change;
 use support::target::{
     TargetFixture, await_uncommitted_value, complete, delete, fold, gtids, insert, mismatch, part, read_uncommitted, submit,
     update,

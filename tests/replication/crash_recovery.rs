@@ -4,8 +4,6 @@
 //! one that runs the source get SIGKILL during the copy and again during the stream. `PEER_TEST_RUNS` repeats it.
 //! Each other kind of source runs the same workload, and also rotates its binary log, restarts and crashes.
 
-use crate::support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,6 +17,8 @@ use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{self, Dialect, servers};
 use support::wait::{has_applied, until};
+
+use crate::support;
 
 /// Table, definition, an INSERT's columns and values for key number `k` and filler `f`, the column an UPDATE sets.
 struct Table {

@@ -3,14 +3,14 @@
 //! The sizes here are small enough for the suite. `PEER_TEST_BIG_ROWS=5000000 PEER_TEST_BIG_MIB=2048 PEER_TEST_BINARY=target/release/peer
 //! scripts/test --test integration large_transactions --no-capture` measures the large ones; every test prints what the peers needed at most.
 
-use crate::support;
-
 use std::time::{Duration, Instant};
 
 use support::cluster::TestCluster;
 use support::metrics::scrape;
 use support::servers::servers;
 use support::wait::until;
+
+use crate::support;
 
 /// `limits.memory` that the peers of these tests have: the default.
 const LIMIT_MIB: u64 = 64;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use peer_flow::disk::relay_log::RelaySegment;
+use peer_flow::disk::RelaySegment;
 
 use crate::support::cluster::TestCluster;
 use crate::support::servers::RestoreWritable;

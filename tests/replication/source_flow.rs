@@ -10,23 +10,17 @@ use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::message::{Message, SinkToSource, SourceToSink};
 use peer::transport::rate_limit::RateLimit;
 use peer::transport::stream::{FrameReceiver, FrameSender};
-use peer_flow::disk::spill::SpillFolder;
+use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::heartbeat;
-use peer_mysql::stages::scope_lookup::ScopeLookup;
-use peer_mysql::stages::shared_source::SharedSources;
-use peer_mysql::stages::source_flow::MysqlSource;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_mysql::stages::{MysqlSource, ScopeLookup, SharedSources};
+use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::{ClusterId, Incarnation, JobId, Seq};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::ErrorReport;
-use peer_replication::stream::item::{Chunk, Item};
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
-use peer_replication::wire::batch::decode_batch;
-use peer_replication::wire::frame::DATA;
+use peer_replication::job::{ErrorReport, JobSpec};
+use peer_replication::stream::{Chunk, CopyRow, Item, PositionForm, Progress, TransactionSet};
+use peer_replication::wire::{DATA, decode_batch};
 use peer_schema::sql::name::TableName;
 use support::accounts;
 use support::endpoint::wire;
@@ -264,7 +258,7 @@ async fn copy_resumes_at_its_cursor_but_restarts_keyless_tables() {
     ];
     let schema = schema_with("resume", &tables).await;
     let spec = job_spec(&schema, &["a", "b"]);
-    let cursor = peer_schema::row::change::Key(vec![2_i32.to_le_bytes().to_vec()]);
+    let cursor = peer_schema::row::Key(vec![2_i32.to_le_bytes().to_vec()]);
     let copy = |table: TableName| {
         let cursor = (table.table == "a").then(|| cursor.clone());
         CopyRow {

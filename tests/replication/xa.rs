@@ -1,7 +1,5 @@
 //! XA on the source: rows arrive at their XA COMMIT, once, whatever dies in between (docs/algorithms/xa.md).
 
-use crate::support;
-
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,6 +11,8 @@ use support::guard;
 use support::servers::{Server, servers};
 use support::wait::until;
 use tokio::runtime::Runtime;
+
+use crate::support;
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(90);

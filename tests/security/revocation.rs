@@ -9,7 +9,7 @@ use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::transport::message::{Request, Response, StreamKind};
 use peer_replication::ids::NodeId;
-use peer_replication::wire::json::Json;
+use peer_replication::wire::Json;
 use peer_schema::stable_hash::hex256;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -8,10 +8,10 @@ use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::transport::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
 use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
-use peer_replication::stream::progress::Progress;
-use peer_replication::wire::json::Json;
+use peer_replication::stream::Progress;
+use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

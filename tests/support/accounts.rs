@@ -10,9 +10,9 @@ use std::sync::Mutex;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use peer::config::job::parse_job;
-use peer_replication::check::grants::{AccountGrants, GrantRequirement, JobGrants};
+use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
-use peer_replication::job::spec::JobSpec;
 
 use super::servers::{Dialect, Server};
 

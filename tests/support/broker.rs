@@ -8,7 +8,7 @@ use std::time::Duration;
 use krafka::Kafka;
 use krafka::admin::{ListOffsetsOptions, OffsetSpec, TopicPartition};
 use krafka::consumer::{AutoOffsetReset, IsolationLevel};
-use peer_kafka::client::cluster::{ClientSettings, KafkaClient};
+use peer_kafka::client::{ClientSettings, KafkaClient};
 use serde_json::Value;
 
 use crate::support::guard;

@@ -10,26 +10,17 @@ use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::source::binlog::dump_connection::ReaderOptions;
-use peer_mysql::source::binlog::heartbeat;
 use peer_mysql::source::binlog::positions::binlog_end;
-use peer_mysql::source::binlog::reader::BinlogReader;
-use peer_mysql::source::binlog::scope::Scope;
-use peer_mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer_mysql::source::chunks::scan::ScanRequest;
-use peer_mysql::stages::interleaver::Interleaver;
-use peer_replication::copy::table_copy::ReadRows;
+use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope, heartbeat};
+use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome, ScanRequest};
+use peer_mysql::stages::Interleaver;
+use peer_replication::copy::ReadRows;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::stream::binlog_position::is_at_or_after;
-use peer_replication::stream::item::{Chunk, Item};
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
-use peer_schema::row::change::{Change, Key};
+use peer_replication::stream::{Chunk, CopyRow, Item, PositionForm, ReaderEvent, TransactionSet, is_at_or_after};
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::row::{Change, Key, Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use super::accounts;
 use super::job::JobFile;
@@ -231,7 +222,7 @@ impl CopyFixture {
 
     /// The same in steps: the view is opened, `meanwhile` runs, then rows and mark are read.
     pub async fn read_with_writes(&mut self, meanwhile: &[&str]) {
-        use peer_mysql::source::chunks::chunk_reader::Selected;
+        use peer_mysql::source::chunks::Selected;
         self.await_visibility().await;
         self.begin_read_view().await;
         for statement in meanwhile {

@@ -1,7 +1,7 @@
 //! Job files as tests need them.
 
 use peer::config::job::parse_job;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 
 use super::accounts;
 use super::schema::TestSchema;

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::accounts;
-use super::guard;
 use super::servers::Server;
 use super::wait::until;
+use super::{accounts, guard};
 
 /// Peers that share one key; the first one starts the cluster, the others join through it.
 pub struct PeerGroup {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use serde_json::Value;
 
 /// By so much longer everything may take than on a machine that does nothing else: several tests run at a time.

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use peer::transport::key::ClusterKey;
 use peer::transport::quic::{Windows, configs};
 use peer_replication::ids::NodeId;
-use peer_replication::link::congestion::Congestion;
-use peer_replication::link::window::send_window;
+use peer_replication::link::{Congestion, send_window};
 use quinn_proto::{ClientConfig, Connection, ConnectionHandle, DatagramEvent, Dir, Endpoint, ServerConfig, StreamId};
 
 use crate::support::random::Random;

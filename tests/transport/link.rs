@@ -12,21 +12,14 @@ use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
 use peer_flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer_flow::error::FlowError;
-use peer_flow::sink::meter::SinkMeter;
-use peer_flow::sink::{ReceivedItem, SinkFeedback};
-use peer_flow::source::channels::{Outgoing, SinkRequests, SourceHeartbeat};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_flow::sink::{ReceivedItem, SinkFeedback, SinkMeter};
+use peer_flow::source::{Outgoing, SinkRequests, SourceHeartbeat};
+use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::{Compression, JobSpec, LinkSpec};
-use peer_replication::job::status::{DurablePosition, ErrorReport, SentTotals};
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::{Compression, DurablePosition, ErrorReport, JobSpec, LinkSpec, SentTotals};
+use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, TransactionId, TransactionSet, TxnPart};
+use peer_schema::row::{Change, Row};
+use peer_schema::table::SchemaId;
 use support::endpoint::wire;
 use support::wait::until_async;
 use tokio::sync::watch;
@@ -505,7 +498,7 @@ async fn source_learns_the_committed_position() {
     let set = TransactionSet::parse(&format!("{UUID}:1-7")).expect("a set");
     link.send(txn(7, Vec::new())).await;
     link.apply().await.expect("an item");
-    link.meter.committed(peer_flow::sink::meter::Committed {
+    link.meter.committed(peer_flow::sink::Committed {
         seq: peer_replication::ids::Seq(3),
         added: &set,
         durable: &set.clone().into(),

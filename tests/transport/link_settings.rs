@@ -11,7 +11,7 @@ use peer::config::flags::Overrides;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
 use peer::transport::message::StreamKind;
-use peer_replication::wire::frame::{DATA_PIECE, Frame};
+use peer_replication::wire::{DATA_PIECE, Frame};
 use support::emulated_link::{EmulatedLink, Line};
 use support::endpoint::bind;
 use tokio::task::JoinSet;

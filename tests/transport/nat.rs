@@ -8,7 +8,7 @@ use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::key::ClusterKey;
 use peer::transport::links::Destination;
 use peer::transport::message::{Request, Response, StreamKind};
-use peer_replication::wire::frame::{DATA_PIECE, Frame};
+use peer_replication::wire::{DATA_PIECE, Frame};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

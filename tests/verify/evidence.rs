@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::support::accounts;
 use crate::support::cluster::TestCluster;
-use crate::support::guard::copy_folder;
+use crate::support::guard::{self, copy_folder};
 use crate::support::line::Line;
 use crate::support::servers::{self, servers};
-use crate::support::{accounts, guard};
 
 const LIMIT: Duration = Duration::from_secs(90);
 

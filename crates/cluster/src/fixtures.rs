@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::fixtures::spec;
 use peer_replication::ids::{Incarnation, JobName, NodeId};
-use peer_replication::job::status::SinkStatus;
+use peer_replication::job::SinkStatus;
 use serde_json::{Value, json};
 
 use crate::alert::incident::Incident;
@@ -21,7 +21,7 @@ use crate::job_table::record::{Claim, Dot, Hold, JobRecord, LastProgress, SpecEn
 use crate::job_table::task_report::{TaskBrief, TaskReport};
 use crate::membership::member::{Member, MemberState};
 
-pub const HOUR_MS: u64 = 3_600_000;
+pub(crate) const HOUR_MS: u64 = 3_600_000;
 
 /// The wall clock of every scene. The job last recorded its progress at 0, and was held at `HOUR_MS`.
 pub const NOW_MS: u64 = 2 * HOUR_MS;
@@ -178,12 +178,12 @@ pub fn member(name: &str, datacenter: &str) -> Member {
     }
 }
 
-pub fn orders() -> AlertSubject {
+pub(crate) fn orders() -> AlertSubject {
     "orders".to_owned().into()
 }
 
 /// Returns the policy after these changes, all made at time 0.
-pub fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
+pub(crate) fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
     let mut policy = AlertPolicy::default();
     for (subject, change) in changes {
         policy

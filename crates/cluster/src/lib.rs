@@ -1,5 +1,7 @@
 //! cluster
 
+#![warn(unreachable_pub)]
+
 pub mod access;
 pub mod alert;
 pub mod check;

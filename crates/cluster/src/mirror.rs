@@ -4,7 +4,7 @@
 
 use peer_replication::ids::{ClusterId, JobInstanceId};
 use peer_replication::job::skip;
-use peer_replication::scope::job_scope::LOST_PROGRESS;
+use peer_replication::scope::LOST_PROGRESS;
 use serde_json::Value;
 
 use crate::cutover::state::Cutover;

@@ -4,9 +4,9 @@
 //! merge, even after its key is revoked. To prevent this, a record is rejected if a counter exceeds a limit that grows with the
 //! clock, so other peers can soon exceed any accepted counter.
 
-use peer_replication::cutover::server_command::SourceViolation;
-use peer_replication::job::resolve_request::ResolveRequest;
-use peer_replication::text::label::is_label;
+use peer_replication::cutover::SourceViolation;
+use peer_replication::job::ResolveRequest;
+use peer_replication::text::is_label;
 use peer_schema::printable::one_line;
 use serde::Deserialize;
 

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::redactable::{Audience, rendered};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{ClusterId, JobName, NodeId};
 use peer_replication::job::database::Secret;
 use peer_schema::stable_hash::hex256;
@@ -247,7 +246,7 @@ impl RestoreOutcome {
 
 /// Ends any running cut-over in a restored record. Otherwise a peer would resume the cut-over and make the source read-only,
 /// possibly days after the snapshot was taken.
-pub fn without_running_cutover(mut record: JobRecord) -> JobRecord {
+pub(crate) fn without_running_cutover(mut record: JobRecord) -> JobRecord {
     while let Some(mut cutover) = running_cutover(&record) {
         // A committed switch stays committed. Any other switch is set to `Refused`, the lowest final phase. If a surviving peer
         // knows the real outcome, its record then wins the merge.
@@ -327,7 +326,7 @@ fn refusal(found: &str, expected: &str, fix: &str) -> Fault {
 mod tests {
     use peer_replication::diagnostic::redactable::Redactable;
     use peer_replication::ids::{Incarnation, JobName};
-    use peer_replication::text::label::Label;
+    use peer_replication::text::Label;
 
     use super::*;
     use crate::job_table::merge::merge;

@@ -2,7 +2,7 @@
 //!
 //! A watch channel holds the answers that nobody has taken yet, so that a sender never waits.
 
-use peer_replication::stream::resync_step::ResyncAnswer;
+use peer_replication::stream::ResyncAnswer;
 use tokio::sync::watch;
 
 /// Removes and returns all answers, without notifying the watchers.

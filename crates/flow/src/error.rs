@@ -4,18 +4,15 @@
 
 use std::time::Duration;
 
-use peer_replication::apply::net_effect::FoldError;
+use peer_replication::apply::FoldError;
 use peer_replication::check::finding::{Finding, Severity, faults};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault, Faults};
 use peer_replication::ids::NodeId;
-use peer_replication::job::remedy::Remedy;
-use peer_replication::job::status::ErrorReport;
-use peer_replication::ownership::fence::LostFence;
+use peer_replication::job::{ErrorReport, Remedy};
+use peer_replication::ownership::LostFence;
 use peer_replication::redactable;
-use peer_replication::wire::error::WireError;
+use peer_replication::wire::WireError;
 use thiserror::Error;
 
 use crate::byte_channel::ChannelClosed;

@@ -1,5 +1,7 @@
 //! The data path, one file per stage.
 
+#![warn(unreachable_pub)]
+
 pub mod answer_queue;
 pub mod byte_channel;
 pub mod disk;

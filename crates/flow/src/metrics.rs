@@ -93,7 +93,7 @@ impl Drop for GaugeGuard {
 }
 
 /// A counter of elapsed seconds. Counters are integers, so fractions are carried over until they add up to a full second.
-pub struct SecondsCounter {
+pub(crate) struct SecondsCounter {
     counter: Counter,
     counted_s: u64,
 }
@@ -106,7 +106,7 @@ impl From<Counter> for SecondsCounter {
 
 impl SecondsCounter {
     /// Increments the counter by the growth of `total_ms` since the last call, in whole seconds.
-    pub fn update(&mut self, total_ms: u64) {
+    pub(crate) fn update(&mut self, total_ms: u64) {
         let new_s = (total_ms / 1000).saturating_sub(self.counted_s);
         self.counter.increment(new_s);
         self.counted_s += new_s;
@@ -344,7 +344,7 @@ impl Metrics {
 }
 
 /// Registers the help text of every series.
-pub fn describe() {
+pub(crate) fn describe() {
     for series in COUNTERS {
         describe_counter!(series.name, series.help);
     }

@@ -1,7 +1,6 @@
 //! Compiles the name patterns of a job on a blocking thread, because a large pattern would stall the runtime.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::scope::selection::Selection;
 
 /// Compiles the patterns once; all clones of `selection` share the result.

@@ -6,20 +6,16 @@
 
 use std::time::Duration;
 
-use peer_flow::sink::meter::Committed;
-use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
+use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
 use peer_flow::timer::ticker;
-use peer_replication::job::kafka::kafka_sink::{KafkaSink, LargeTransactionPolicy};
-use peer_replication::job::status::LargeTransaction;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::item::{Chunk, CopyPlan, Item, TxnPart};
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::schema_change::{Ddl, DdlKind, DdlResolution, DdlStep};
-use peer_replication::stream::scope_change::ScopeChange;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::job::LargeTransaction;
+use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
+use peer_replication::stream::{
+    BinlogPosition, Chunk, CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Fingerprint, Item, Progress, ScopeChange,
+    TransactionId, TransactionSet, TxnPart,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -47,7 +43,7 @@ const PART_BYTES: u64 = 64 << 20;
 const ROWS_PER_BATCH: usize = 128;
 
 #[derive(Debug)]
-pub struct KafkaApplier<'a> {
+pub(crate) struct KafkaApplier<'a> {
     client: Option<&'a KafkaClient>,
     sink: &'a KafkaSink,
     owner: &'a mut FencedWriter,
@@ -96,7 +92,7 @@ enum UnfinishedWork {
 
 impl<'a> KafkaApplier<'a> {
     /// Prepares for a stream that begins at the owner's progress.
-    pub async fn open(
+    pub(crate) async fn open(
         client: Option<&'a KafkaClient>,
         sink: &'a KafkaSink,
         owner: &'a mut FencedWriter,
@@ -128,7 +124,11 @@ impl<'a> KafkaApplier<'a> {
 
     /// Applies items until the stream ends or `stop` fires, and leaves no transaction open. Returns `None` if the job ended after
     /// its copy.
-    pub async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<Option<StreamEnd>, KafkaError> {
+    pub(crate) async fn run(
+        mut self,
+        mut items: ItemReceiver,
+        stop: &CancellationToken,
+    ) -> Result<Option<StreamEnd>, KafkaError> {
         let mut ticks = ticker(TICK);
         let end = loop {
             if self.job.ends_with_copy(self.owner.progress()) && self.owner.progress().is_copied() {

@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 
 use peer_flow::login::login_checks::{check_secret, is_loopback};
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::overlap;
-use peer_replication::check::report::{CheckRequest, TableFacts};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::{CheckRequest, TableFacts, overlap};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::database::TlsMode;
+use peer_replication::job::kafka::KafkaSink;
 use peer_replication::job::kafka::commands::acl_commands;
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
 
 use crate::client::cluster::{KafkaClient, TopicFacts};
 use crate::client::error::ClientError;

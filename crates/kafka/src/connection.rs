@@ -4,7 +4,7 @@
 
 use peer_flow::login::credentials::{Credentials, credentials_of};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
-use peer_replication::job::kafka::kafka_sink::{KafkaSink, SaslMechanism};
+use peer_replication::job::kafka::{KafkaSink, SaslMechanism};
 use peer_schema::stable_hash::hex256;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -36,7 +36,7 @@ pub async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
     Ok(KafkaClient::connect(settings).await?)
 }
 
-pub fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
+pub(crate) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
     ProducerSettings {
         transactional_id: sink.transactional_id(),
         compression: sink.compression.into(),

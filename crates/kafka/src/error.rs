@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use peer_flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::ownership::fence::{FenceRow, LostFence};
-use peer_replication::text::size::format_time;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::ownership::{FenceRow, LostFence};
+use peer_replication::text::format_time;
 use peer_schema::sql::name::TableName;
 
 use crate::client::error::ClientError;

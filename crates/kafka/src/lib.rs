@@ -2,6 +2,8 @@
 //!
 //! The sink task calls `target`, and `applier` turns one stream into Kafka transactions. Only `client` uses the client library.
 
+#![warn(unreachable_pub)]
+
 mod applier;
 pub mod check;
 pub mod client;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
+use peer_replication::job::kafka::KafkaSink;
 use tracing::{info, warn};
 
 use crate::client::cluster::{KafkaClient, ReadLimit};
@@ -20,7 +20,7 @@ use crate::state::meta::{MetaContent, MetaRecord, TAKEOVER};
 use crate::topics::{self, RequiredTopic};
 
 /// Returns what is committed in the meta topic, without disturbing its owner. A topic that does not exist is empty.
-pub async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
+pub(crate) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
     let topic = [RequiredTopic::meta(sink)];
     let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
         return Ok(MetaContent::default());
@@ -44,7 +44,7 @@ pub async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent,
 
 /// The job's only producer, together with the committed content of the meta topic.
 #[derive(Debug)]
-pub struct MetaWriter {
+pub(crate) struct MetaWriter {
     producer: RecordWriter,
     topic: Arc<str>,
     content: MetaContent,
@@ -53,7 +53,7 @@ pub struct MetaWriter {
 impl MetaWriter {
     /// Takes over the job's transactional id, and only then reads the topic. The takeover ends the previous owner's open
     /// transaction and prevents that owner from starting new ones. `seen` is the result of an earlier `read`.
-    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
+    pub(crate) async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
         let mut producer = start_producer(client, sink, seen).await?;
         let topic = sink.meta_topic.as_str().into();
         // A broker that has just lost the partition's leadership may return a stale end offset. Commit a unique record first,
@@ -82,7 +82,7 @@ impl MetaWriter {
     }
 
     /// Returns a writer for standard output, which keeps its progress only in memory.
-    pub fn for_stdout() -> Self {
+    pub(crate) fn for_stdout() -> Self {
         Self {
             producer: RecordWriter::stdout(),
             topic: Arc::default(),
@@ -90,17 +90,17 @@ impl MetaWriter {
         }
     }
 
-    pub fn content(&self) -> &MetaContent {
+    pub(crate) fn content(&self) -> &MetaContent {
         &self.content
     }
 
     /// Returns the producer, for the records that the next commit includes.
-    pub fn producer(&mut self) -> &mut RecordWriter {
+    pub(crate) fn producer(&mut self) -> &mut RecordWriter {
         &mut self.producer
     }
 
     /// Adds these records to the open transaction and commits it.
-    pub async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
         self.producer.commit(&self.topic, &records).await?;
         self.content.apply(records);
         Ok(())
@@ -163,12 +163,12 @@ async fn rewrite_markers(
 }
 
 /// Returns this machine's time in Unix microseconds. Kafka has no server clock that a client could query.
-pub fn now_us() -> u64 {
+pub(crate) fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Returns this machine's time in Unix milliseconds.
-pub fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     now_us() / 1000
 }

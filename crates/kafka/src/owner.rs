@@ -6,12 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peer_replication::ids::{NodeId, SourceEpoch};
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
-use peer_replication::ownership::fence::AcquireRequest;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::job::kafka::KafkaSink;
+use peer_replication::ownership::AcquireRequest;
+use peer_replication::stream::{BinlogPosition, CopyRow, Fingerprint, Progress, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
 
 use crate::client::cluster::KafkaClient;
@@ -23,7 +20,7 @@ use crate::state::meta::{MetaRecord, SplitTransactions, copy_record, fence_recor
 use crate::topics::{self, RequiredTopic};
 
 #[derive(Debug)]
-pub struct FencedWriter {
+pub(crate) struct FencedWriter {
     writer: MetaWriter,
     fence: FenceRecord,
     progress: Progress,
@@ -32,7 +29,7 @@ pub struct FencedWriter {
 
 impl FencedWriter {
     /// Takes the job over (docs/algorithms/kafka.md#takeover).
-    pub async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
+    pub(crate) async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
         // Check the fence first. Taking over the producer fences the current owner, which must not happen if this peer is not
         // allowed to acquire the job.
         let seen = meta_topic::read(client, sink).await?;
@@ -41,7 +38,7 @@ impl FencedWriter {
         Self::from_writer(MetaWriter::take_over(client, sink, &seen).await?, request).await
     }
 
-    pub async fn from_writer(mut writer: MetaWriter, request: AcquireRequest) -> Result<Self, KafkaError> {
+    pub(crate) async fn from_writer(mut writer: MetaWriter, request: AcquireRequest) -> Result<Self, KafkaError> {
         let found = writer.content().fence()?;
         // Skip the protection period. Taking over the producer has already fenced any peer that acquired the job since the first
         // check, so there is no owner left to protect.
@@ -64,16 +61,16 @@ impl FencedWriter {
         })
     }
 
-    pub fn fence(&self) -> &FenceRecord {
+    pub(crate) fn fence(&self) -> &FenceRecord {
         &self.fence
     }
 
-    pub fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
     /// Returns the number of committed changes per table for a partially committed transaction; empty for any other transaction.
-    pub fn committed_changes(&self, gtid: &TransactionId) -> &[(TableName, u64)] {
+    pub(crate) fn committed_changes(&self, gtid: &TransactionId) -> &[(TableName, u64)] {
         if self.split.is_empty() {
             return &[];
         }
@@ -81,17 +78,17 @@ impl FencedWriter {
     }
 
     /// Returns how many partitions each topic had when the job first wrote to it.
-    pub fn partitions(&self) -> BTreeMap<String, u32> {
+    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.writer.content().partitions()
     }
 
     /// Returns the producer, for the records that the next commit includes.
-    pub fn producer(&mut self) -> &mut RecordWriter {
+    pub(crate) fn producer(&mut self) -> &mut RecordWriter {
         self.writer.producer()
     }
 
     /// Commits the open Kafka transaction and records `gtids` as written. The last of them ends at `position`.
-    pub async fn commit_transactions(
+    pub(crate) async fn commit_transactions(
         &mut self,
         gtids: &TransactionSet,
         fingerprint: &Fingerprint,
@@ -108,13 +105,13 @@ impl FencedWriter {
     }
 
     /// Commits how many changes of each table have been written for a transaction that is not yet complete.
-    pub async fn commit_part(&mut self, gtid: &TransactionId, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_part(&mut self, gtid: &TransactionId, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
         self.split.insert(gtid.to_string(), changes);
         self.commit(Vec::new()).await
     }
 
     /// Commits the progress of a table's copy.
-    pub async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
         if let Some(known) = self.progress.copy.iter_mut().find(|known| known.table == row.table) {
             known.clone_from(row);
         }
@@ -122,26 +119,26 @@ impl FencedWriter {
     }
 
     /// Commits progress with changed tables or definitions, and the partition counts of their topics.
-    pub async fn commit_tables(&mut self, next: Progress, partitions: BTreeMap<String, u32>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_tables(&mut self, next: Progress, partitions: BTreeMap<String, u32>) -> Result<(), KafkaError> {
         let records = self.writer.content().table_records(&next, partitions);
         self.progress = next;
         self.commit(records).await
     }
 
     /// Forgets the partly published transactions, because the next commit gives the job a new position.
-    pub fn abandon_split_transactions(&mut self) {
+    pub(crate) fn abandon_split_transactions(&mut self) {
         self.split.clear();
     }
 
     /// Commits which peer runs the next source task, and returns that task's epoch.
-    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, KafkaError> {
+    pub(crate) async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, KafkaError> {
         let src_epoch = self.fence.record_source(source.clone());
         self.writer.commit(vec![fence_record(&self.fence)]).await?;
         Ok(src_epoch)
     }
 
     /// Aborts the open transaction, if there is one.
-    pub async fn abort(&mut self) -> Result<(), KafkaError> {
+    pub(crate) async fn abort(&mut self) -> Result<(), KafkaError> {
         if self.producer().is_open() {
             self.producer().abort().await?;
         }
@@ -149,7 +146,7 @@ impl FencedWriter {
     }
 
     /// Releases the job, and aborts anything that is not committed.
-    pub async fn release(mut self) -> Result<(), KafkaError> {
+    pub(crate) async fn release(mut self) -> Result<(), KafkaError> {
         self.abort().await?;
         self.writer.commit(vec![fence_record(&self.fence.released())]).await
     }

@@ -5,10 +5,10 @@
 //! evicts the owner first, and no topic is ever deleted.
 
 use peer_flow::sink::OwnershipStore;
-use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::apply::TargetInspection;
 use peer_replication::ids::{JobId, JobInstanceId};
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
-use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::job::kafka::KafkaSink;
+use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 
 use crate::connection::connect;
 use crate::error::KafkaError;

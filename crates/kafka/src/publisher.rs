@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
-use peer_schema::table::schema::TableSchema;
+use peer_replication::job::kafka::KafkaSink;
+use peer_schema::table::TableSchema;
 
 use crate::client::cluster::KafkaClient;
 use crate::connection::producer_settings;
@@ -22,7 +22,7 @@ use crate::topics::{self, RequiredTopic};
 const BATCH_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug)]
-pub struct Publisher {
+pub(crate) struct Publisher {
     encoder: Encoder,
     /// Name and partition count of each of the encoder's topics.
     topics: Vec<(Arc<str>, u32)>,
@@ -33,7 +33,7 @@ pub struct Publisher {
 impl Publisher {
     /// Creates a publisher for these source tables, and creates any of their topics that are missing. `SchemaId(n)` refers to the
     /// n-th table. `written` holds the partition counts of the topics that the job has already written to.
-    pub async fn open(
+    pub(crate) async fn open(
         client: Option<&KafkaClient>,
         sink: &KafkaSink,
         tables: &[TableSchema],
@@ -63,7 +63,7 @@ impl Publisher {
         })
     }
 
-    pub fn partitions(&self) -> BTreeMap<String, u32> {
+    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.topics
             .iter()
             .map(|(name, partitions)| (name.to_string(), *partitions))
@@ -71,20 +71,20 @@ impl Publisher {
     }
 
     /// Calls `encode` to queue records for the next `send`.
-    pub fn encode(
+    pub(crate) fn encode(
         &mut self,
         encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
     ) -> Result<(), FormatError> {
         encode(&mut self.encoder, &mut self.records)
     }
 
-    pub fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.records.clear();
     }
 
     /// Sends the queued records in the open transaction, and returns their size in bytes. Waits while the producer's buffer is
     /// full.
-    pub async fn send(&mut self, producer: &mut RecordWriter) -> Result<u64, KafkaError> {
+    pub(crate) async fn send(&mut self, producer: &mut RecordWriter) -> Result<u64, KafkaError> {
         let mut bytes = 0;
         for record in self.records.drain(..) {
             bytes += record.bytes() as u64;

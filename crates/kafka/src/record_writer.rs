@@ -11,7 +11,7 @@ use crate::format::record::RecordHeaders;
 use crate::state::meta::MetaRecord;
 
 #[derive(Debug)]
-pub enum RecordWriter {
+pub(crate) enum RecordWriter {
     Kafka(KafkaProducer),
     Stdout {
         lines: BufWriter<Stdout>,
@@ -21,7 +21,7 @@ pub enum RecordWriter {
 }
 
 impl RecordWriter {
-    pub fn stdout() -> Self {
+    pub(crate) fn stdout() -> Self {
         Self::Stdout {
             lines: BufWriter::with_capacity(64 << 10, tokio::io::stdout()),
             is_open: false,
@@ -29,7 +29,7 @@ impl RecordWriter {
     }
 
     /// Adds a record to the open transaction. Standard output gets only its value, and no tombstones.
-    pub async fn send(
+    pub(crate) async fn send(
         &mut self,
         topic: &Arc<str>,
         partition: u32,
@@ -50,7 +50,7 @@ impl RecordWriter {
     }
 
     /// Commits the open transaction together with these records of the meta topic.
-    pub async fn commit(&mut self, meta_topic: &Arc<str>, records: &[MetaRecord]) -> Result<(), KafkaError> {
+    pub(crate) async fn commit(&mut self, meta_topic: &Arc<str>, records: &[MetaRecord]) -> Result<(), KafkaError> {
         match self {
             Self::Kafka(producer) => {
                 for (key, value) in records.iter().cloned() {
@@ -69,7 +69,7 @@ impl RecordWriter {
     ///
     /// # Errors
     /// Always fails for standard output, because written lines cannot be retracted and the next stream would repeat them.
-    pub async fn abort(&mut self) -> Result<(), KafkaError> {
+    pub(crate) async fn abort(&mut self) -> Result<(), KafkaError> {
         match self {
             Self::Kafka(producer) => Ok(producer.abort().await?),
             Self::Stdout { lines, .. } => {
@@ -81,7 +81,7 @@ impl RecordWriter {
         }
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         match self {
             Self::Kafka(producer) => producer.is_open(),
             Self::Stdout { is_open, .. } => *is_open,

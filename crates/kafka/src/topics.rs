@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::job::kafka::commands;
-use peer_replication::job::kafka::kafka_sink::{KafkaSink, MESSAGE_BYTES_DEFAULT};
+use peer_replication::job::kafka::{KafkaSink, MESSAGE_BYTES_DEFAULT, commands};
 use tracing::warn;
 
 use crate::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts};
@@ -26,28 +25,28 @@ const META_CONFIG: [(&str, &str); 5] = [
 ];
 
 #[derive(Debug)]
-pub struct RequiredTopic<'a> {
+pub(crate) struct RequiredTopic<'a> {
     sink: &'a KafkaSink,
     /// How the format uses the topic; `None` for the meta topic.
     used: Option<&'a TopicUse>,
 }
 
 impl<'a> RequiredTopic<'a> {
-    pub fn meta(sink: &'a KafkaSink) -> Self {
+    pub(crate) fn meta(sink: &'a KafkaSink) -> Self {
         Self { sink, used: None }
     }
 
-    pub fn for_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
+    pub(crate) fn for_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
         topics.iter().map(|used| Self { sink, used: Some(used) }).collect()
     }
 
-    pub fn name(&self) -> &'a str {
+    pub(crate) fn name(&self) -> &'a str {
         self.used.map_or(&self.sink.meta_topic, |used| &used.name)
     }
 
     /// Returns the settings for creating the topic. Schema change and heartbeat topics get only the replication settings, because
     /// compaction would drop their history.
-    pub fn spec(&self) -> NewTopicSpec {
+    pub(crate) fn spec(&self) -> NewTopicSpec {
         let settings = &self.sink.topics;
         let has_rows = self.used.is_some_and(|used| !used.needs_one_partition);
         let mut config = settings.config.clone();
@@ -88,7 +87,7 @@ impl<'a> RequiredTopic<'a> {
 
     /// Checks that the topic's settings are suitable. For an existing topic these are the settings in `found`; otherwise they are
     /// the settings that it would be created with.
-    pub fn validate(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
+    pub(crate) fn validate(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
         let NewTopicSpec {
             name,
             partitions,
@@ -131,14 +130,17 @@ impl<'a> RequiredTopic<'a> {
 }
 
 /// Describes the topics that exist, and ignores the others.
-pub async fn describe(client: &KafkaClient, topics: &[RequiredTopic<'_>]) -> Result<BTreeMap<String, TopicFacts>, KafkaError> {
+pub(crate) async fn describe(
+    client: &KafkaClient,
+    topics: &[RequiredTopic<'_>],
+) -> Result<BTreeMap<String, TopicFacts>, KafkaError> {
     Ok(client
         .describe_topics(&topics.iter().map(|topic| topic.name().to_owned()).collect::<Vec<_>>())
         .await?)
 }
 
 /// Returns the creation settings for the topics that were not `found`.
-pub fn missing(topics: &[RequiredTopic<'_>], found: &BTreeMap<String, TopicFacts>) -> Vec<NewTopicSpec> {
+pub(crate) fn missing(topics: &[RequiredTopic<'_>], found: &BTreeMap<String, TopicFacts>) -> Vec<NewTopicSpec> {
     topics
         .iter()
         .filter(|topic| !found.contains_key(topic.name()))
@@ -148,7 +150,7 @@ pub fn missing(topics: &[RequiredTopic<'_>], found: &BTreeMap<String, TopicFacts
 
 /// Creates the missing topics, and returns the descriptions of all topics in order. Creates nothing if any topic is unsuitable.
 /// `written` holds the partition counts of the topics that the job has already written to.
-pub async fn ensure(
+pub(crate) async fn ensure(
     client: &KafkaClient,
     topics: &[RequiredTopic<'_>],
     written: &BTreeMap<String, u32>,

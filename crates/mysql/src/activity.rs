@@ -53,7 +53,7 @@ impl FromRow for Process {
 ///
 /// `SHOW PROCESSLIST` is the second choice, because with `performance_schema_show_processlist` it silently omits the sessions that
 /// the Performance Schema does not track. Use `all_processes` if correctness depends on the absence of a session.
-pub async fn processes(session: &mut Session) -> Result<Vec<Process>, Error> {
+pub(crate) async fn processes(session: &mut Session) -> Result<Vec<Process>, Error> {
     match rows_if_convertible(session, SELECT_PROCESSES).await? {
         Some(processes) => Ok(processes),
         None => session.rows("SHOW PROCESSLIST").await,
@@ -80,7 +80,7 @@ pub async fn all_processes(session: &mut Session) -> Result<Vec<Process>, Error>
 }
 
 /// A row of `information_schema.INNODB_TRX`.
-pub struct InnodbTransaction {
+pub(crate) struct InnodbTransaction {
     /// 0 for a transaction without a session, such as a prepared XA transaction.
     pub connection_id: u64,
     pub awaits_lock: bool,
@@ -88,7 +88,7 @@ pub struct InnodbTransaction {
 }
 
 /// Returns the open transactions, oldest first; `None` if the server cannot list them at the moment. Requires PROCESS.
-pub async fn transactions(session: &mut Session) -> Result<Option<Vec<InnodbTransaction>>, Error> {
+pub(crate) async fn transactions(session: &mut Session) -> Result<Option<Vec<InnodbTransaction>>, Error> {
     let sql = "SELECT trx_mysql_thread_id, trx_state = 'LOCK WAIT', trx_rows_modified > 0 FROM information_schema.INNODB_TRX \
                ORDER BY trx_started";
     let transaction = |(connection_id, awaits_lock, has_written)| InnodbTransaction {

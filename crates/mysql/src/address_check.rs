@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::database::DatabaseSpec;
 use tokio::time::sleep;
@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a refused login: servers count wrong passwords, and may lock the account for them.
 const REFUSED_DELAY: Duration = Duration::from_secs(30);
 
-pub struct AddressCheck<'a> {
+pub(crate) struct AddressCheck<'a> {
     database: &'a DatabaseSpec,
     lock: String,
     server_uuid: String,
@@ -26,7 +26,7 @@ pub struct AddressCheck<'a> {
 
 impl<'a> AddressCheck<'a> {
     /// Takes the lock in `session`, which must stay connected while the check runs.
-    pub async fn begin(session: &mut Session, database: &'a DatabaseSpec) -> Result<Self, Error> {
+    pub(crate) async fn begin(session: &mut Session, database: &'a DatabaseSpec) -> Result<Self, Error> {
         let lock = format!("peer-address-{:016x}", rand::random::<u64>());
         session.get_lock(&lock, Duration::ZERO).await?;
         Ok(Self {
@@ -38,7 +38,7 @@ impl<'a> AddressCheck<'a> {
 
     /// Waits until the address leads to a different server. While new connections fail, the reason is passed to
     /// `report_doubt`.
-    pub async fn await_server_change(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+    pub(crate) async fn await_server_change(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
         let mut last_failure: Option<Error> = None;
         loop {
             let is_refused = last_failure

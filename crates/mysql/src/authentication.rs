@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_schema::printable::{one_line, shortened};
 use tokio::time::timeout;
 
@@ -48,12 +47,12 @@ pub enum Identity {
     },
 }
 
-pub struct Authentication<'a> {
-    pub address: &'a str,
-    pub user: &'a str,
-    pub password: &'a str,
-    pub identity: &'a Identity,
-    pub allows_cleartext: bool,
+pub(crate) struct Authentication<'a> {
+    pub(crate) address: &'a str,
+    pub(crate) user: &'a str,
+    pub(crate) password: &'a str,
+    pub(crate) identity: &'a Identity,
+    pub(crate) allows_cleartext: bool,
 }
 
 enum Reply {
@@ -65,7 +64,7 @@ enum Reply {
 
 impl Authentication<'_> {
     /// Runs the exchange that follows the handshake response, and returns the server's OK packet.
-    pub async fn run(&self, packets: &mut PacketSocket) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn run(&self, packets: &mut PacketSocket) -> Result<Vec<u8>, Error> {
         let mut packet = packets.read_response("connect").await?;
         for _ in 0..PACKETS_MAX {
             let reply = match packet.as_slice() {

@@ -5,14 +5,12 @@
 //! rows with those of the binlog, and compares keys as bytes. `peer_schema::row::layout` adds the null bitmap and length prefixes.
 
 use mysql_async::Value;
-use peer_schema::json::scalar_order::PARTS_MARK;
+use peer_schema::json::PARTS_MARK;
 use peer_schema::json::stored_text::VERBATIM;
 use peer_schema::json::text::{self, OPAQUE_CODE, TYPE_CODES};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
-use peer_schema::row::decimal;
-use peer_schema::row::layout::{Row, RowError, RowLayout};
-use peer_schema::table::schema::{Column, ColumnKind, RowKey, Storage, TableSchema};
+use peer_schema::row::{Key, Row, RowError, RowLayout, decimal};
+use peer_schema::table::{Column, ColumnKind, RowKey, Storage, TableSchema};
 use time::{Date, Month, OffsetDateTime};
 
 use crate::flavor::Flavor;
@@ -30,7 +28,7 @@ const TIME_OFFSET: i64 = 0x80_0000;
 
 /// A selected value does not match its column: the definition changed during the copy, or the server sent an unexpected form.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CanonicalError {
+pub(crate) enum CanonicalError {
     /// The value has an unexpected type or is out of range.
     #[error("column `{column}`: expected {expected}, found {found}")]
     Value {
@@ -45,12 +43,12 @@ pub enum CanonicalError {
 
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON
 /// column. The query must not give the table an alias. For many rows, `select_rows` is faster.
-pub fn select_list(table: &TableSchema, flavor: Flavor) -> String {
+pub(crate) fn select_list(table: &TableSchema, flavor: Flavor) -> String {
     select_only(table, flavor, |at| !is_skipped(table, at))
 }
 
 /// Like `select_list`, but selects NULL for generated columns that are not needed to find or write the row on the target.
-pub fn select_written(table: &TableSchema, flavor: Flavor) -> String {
+pub(crate) fn select_written(table: &TableSchema, flavor: Flavor) -> String {
     select_only(table, flavor, |at| {
         let column = &table.columns[at];
         let is_key = table.key.as_ref().is_some_and(|key| key.columns.contains(&at));
@@ -59,7 +57,7 @@ pub fn select_written(table: &TableSchema, flavor: Flavor) -> String {
 }
 
 /// Like `select_list`, but selects NULL for virtual columns outside the key.
-pub fn select_stored(table: &TableSchema, flavor: Flavor) -> String {
+pub(crate) fn select_stored(table: &TableSchema, flavor: Flavor) -> String {
     let is_key = |at: usize| table.key.as_ref().is_some_and(|key| key.columns.contains(&at));
     select_only(table, flavor, |at| table.is_stored(at) || is_key(at))
 }
@@ -78,7 +76,7 @@ fn select_only(table: &TableSchema, flavor: Flavor, is_wanted: impl Fn(usize) ->
 }
 
 /// Returns `SELECT select_list rest`, where `rest` begins with FROM and has no LIMIT.
-pub fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> String {
+pub(crate) fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> String {
     if flavor.has_json_table() || table.columns.iter().all(|column| column.kind != ColumnKind::Json) {
         return format!("SELECT {} {rest}", select_list(table, flavor));
     }
@@ -176,7 +174,7 @@ fn types_of_any_size(document: &str) -> String {
 
 /// Returns a query for the type letters of a document's scalars, in text order. `$**[0]` matches each scalar once, because a
 /// scalar counts as an array that contains itself. It also matches objects, which get no letter.
-pub fn json_types(document: &str, flavor: Flavor) -> String {
+pub(crate) fn json_types(document: &str, flavor: Flavor) -> String {
     if flavor.has_json_table() {
         type_codes_at(document, "$**[0]")
     } else {
@@ -203,7 +201,7 @@ fn type_code_of(value: &str) -> String {
 }
 
 /// Returns the SQL expression that selects a column in the form that `RowEncoder` expects.
-pub fn select_expression(column: &Column, flavor: Flavor) -> String {
+pub(crate) fn select_expression(column: &Column, flavor: Flavor) -> String {
     let name = quote::identifier(&column.name);
     match column.kind {
         // Read the numeric value, because labels would be converted to the result's character set. Use CAST, because `col + 0` is
@@ -214,7 +212,7 @@ pub fn select_expression(column: &Column, flavor: Flavor) -> String {
 }
 
 #[derive(Debug)]
-pub struct RowEncoder<'a> {
+pub(crate) struct RowEncoder<'a> {
     table: &'a TableSchema,
     layout: RowLayout,
     scratch: Vec<u8>,
@@ -223,7 +221,7 @@ pub struct RowEncoder<'a> {
 
 impl<'a> RowEncoder<'a> {
     /// An encoder for the rows of `select_list(table)`.
-    pub fn new(table: &'a TableSchema) -> Self {
+    pub(crate) fn new(table: &'a TableSchema) -> Self {
         Self {
             table,
             layout: RowLayout::new(table),
@@ -236,7 +234,7 @@ impl<'a> RowEncoder<'a> {
     ///
     /// # Errors
     /// A value does not match its column.
-    pub fn encode(&mut self, values: &[Value]) -> Result<Row, CanonicalError> {
+    pub(crate) fn encode(&mut self, values: &[Value]) -> Result<Row, CanonicalError> {
         self.scratch.clear();
         self.ends.clear();
         let mut types = values.iter().skip(self.table.columns.len());
@@ -267,7 +265,7 @@ impl<'a> RowEncoder<'a> {
 }
 
 /// Whether `RowEncoder` keeps every bit of these values. It drops the high bytes of a number that comes from a wider column.
-pub fn is_lossless(table: &TableSchema, values: &[Value]) -> bool {
+pub(crate) fn is_lossless(table: &TableSchema, values: &[Value]) -> bool {
     table.columns.iter().zip(values).all(|(column, value)| {
         let number = match value {
             Value::Int(number) => i128::from(*number),
@@ -287,7 +285,7 @@ pub fn is_lossless(table: &TableSchema, values: &[Value]) -> bool {
 ///
 /// # Errors
 /// A value does not match its column.
-pub fn encode_key(table: &TableSchema, key: &RowKey, values: &[Value]) -> Result<Key, CanonicalError> {
+pub(crate) fn encode_key(table: &TableSchema, key: &RowKey, values: &[Value]) -> Result<Key, CanonicalError> {
     let encode = |(at, value): (&usize, &Value)| {
         let column = &table.columns[*at];
         let mut out = Vec::new();
@@ -333,7 +331,7 @@ fn encode_json(text: &Value, types: &Value, out: &mut Vec<u8>) -> Result<(), &'s
 }
 
 /// Appends the canonical bytes of one value; the error names what was expected.
-pub fn encode_value(kind: &ColumnKind, value: &Value, out: &mut Vec<u8>) -> Result<(), &'static str> {
+pub(crate) fn encode_value(kind: &ColumnKind, value: &Value, out: &mut Vec<u8>) -> Result<(), &'static str> {
     use ColumnKind as K;
     match (kind, value) {
         (K::Int { bytes, .. }, value) => put_le(out, integer(value)?, *bytes),

@@ -4,10 +4,10 @@ use itertools::Itertools;
 use peer_flow::login::credentials::{UnusableSecret, credentials_of, find_secret};
 use peer_flow::login::secrets::{self, KnownPassword, SecretError, shell_word};
 use peer_replication::job::database::{DatabaseSpec, Secret};
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::scope::masking::MaskKeys;
-use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
-use peer_schema::table::schema::TableSchema;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::scope::MaskKeys;
+use peer_replication::secret::{SecretPolicy, SecretUse};
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::group_primaries;
@@ -29,7 +29,7 @@ pub fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
 }
 
 /// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.
-pub fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
+pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
     let uses = (tables.into_iter()).flat_map(|table| table.transforms().secrets().map(|name| (name, table.name.schema.as_str())));
     let mut keys = MaskKeys::default();
     for (name, schemas) in uses.into_group_map() {
@@ -74,7 +74,7 @@ fn mask_key(source: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
 }
 
 /// Records in each table the keys with which this peer would hash its values.
-pub fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+pub(crate) fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
     let keys = mask_keys(source, &*tables)?;
     for table in tables {
         table.mask_fingerprint = keys.fingerprint(table);

@@ -33,7 +33,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handle of the task that forwards bytes between the driver and the server. Dropping the handle stops the task.
 #[derive(Debug)]
-pub struct DriverProxy {
+pub(crate) struct DriverProxy {
     identity: Option<Identity>,
     budget: ResponseBudget,
     _is_used: oneshot::Sender<()>,
@@ -41,18 +41,18 @@ pub struct DriverProxy {
 
 impl DriverProxy {
     /// Limits the bytes that the server may send until this is called again. Exceeding the limit closes the connection.
-    pub fn limit_response(&self, bytes: usize) {
+    pub(crate) fn limit_response(&self, bytes: usize) {
         self.budget.set(bytes);
     }
 
     /// Whether the server's identity is verified; `None` for a login over TCP without a password.
-    pub fn identity(&self) -> Option<&Identity> {
+    pub(crate) fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
 }
 
 /// Connects the driver. The outer `Result` carries errors from `login`, and the inner one carries errors from the driver.
-pub async fn connect(
+pub(crate) async fn connect(
     spec: &DatabaseSpec,
     credentials: &Credentials,
     options: OptsBuilder,

@@ -9,14 +9,12 @@ use std::time::Duration;
 
 use peer_flow::error::{DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
-use peer_replication::apply::conflict::ConflictKind;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::apply::ConflictKind;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
 use peer_replication::ids::Epoch;
-use peer_replication::job::remedy::Remedy;
-use peer_replication::ownership::fence::LostFence;
+use peer_replication::job::Remedy;
+use peer_replication::ownership::LostFence;
 use peer_replication::redactable;
 use peer_schema::sql::name::TableName;
 use thiserror::Error;
@@ -269,7 +267,7 @@ pub struct Fix {
 }
 
 impl Fix {
-    pub fn with_remedy(text: impl Into<String>, remedy: Remedy) -> Self {
+    pub(crate) fn with_remedy(text: impl Into<String>, remedy: Remedy) -> Self {
         Self {
             text: text.into(),
             remedy: Some(remedy),
@@ -318,14 +316,14 @@ impl MismatchedRow {
 }
 
 impl Error {
-    pub fn unreachable(address: String, reason: impl Display) -> Self {
+    pub(crate) fn unreachable(address: String, reason: impl Display) -> Self {
         Self::Unreachable {
             address,
             reason: reason.to_string(),
         }
     }
 
-    pub fn lost(address: impl Into<String>, reason: impl Display) -> Self {
+    pub(crate) fn lost(address: impl Into<String>, reason: impl Display) -> Self {
         Self::Lost {
             address: address.into(),
             reason: reason.to_string(),
@@ -455,7 +453,7 @@ impl Error {
         Some(redactable!("transaction {gtid} on the source, `{}`{}", statement, outcome))
     }
 
-    pub fn bad_row(table: impl Display, reason: impl Display) -> Self {
+    pub(crate) fn bad_row(table: impl Display, reason: impl Display) -> Self {
         Self::BadRow {
             table: table.to_string(),
             reason: reason.to_string(),
@@ -463,7 +461,7 @@ impl Error {
     }
 
     /// Wraps a fault in `Unsuitable`. Used when a rule of the job or of `peer` itself is violated.
-    pub fn unsuitable(fault: Fault) -> Self {
+    pub(crate) fn unsuitable(fault: Fault) -> Self {
         Self::Unsuitable {
             object: fault.object,
             found: fault.found,
@@ -515,7 +513,7 @@ impl Error {
 
     /// Adds the table to a server error that does not name one yet. Other errors are returned unchanged.
     #[must_use]
-    pub fn with_table(mut self, name: &TableName) -> Self {
+    pub(crate) fn with_table(mut self, name: &TableName) -> Self {
         if let Self::Server { table: table @ None, .. } = &mut self {
             *table = Some(Box::new(name.clone()));
         }
@@ -553,12 +551,12 @@ impl Error {
     }
 
     /// Returns whether the server or the account has reached its limit of connections.
-    pub fn is_connection_limit(&self) -> bool {
+    pub(crate) fn is_connection_limit(&self) -> bool {
         matches!(self.server_code(), Some(1040 | 1203 | 1226))
     }
 
     /// Returns whether this is a lock wait timeout or a deadlock, after which a retry may succeed.
-    pub fn is_lock_conflict(&self) -> bool {
+    pub(crate) fn is_lock_conflict(&self) -> bool {
         matches!(self.server_code(), Some(1205 | 1213))
     }
 
@@ -686,7 +684,7 @@ const WITHOUT_VALUES: [u16; 19] = [
 const RIGHTS: [u16; 5] = [1044, 1142, 1143, 1227, 1370];
 
 /// Name of the operation that requests the binlog, as it appears in errors.
-pub const REGISTER: &str = "registering as a replica";
+pub(crate) const REGISTER: &str = "registering as a replica";
 
 /// Login errors: 1045 and 1698 wrong password or plugin, 1820 and 1862 expired password, 3118 and 4151 locked account, 3955 account
 /// locked after too many wrong passwords.

@@ -3,13 +3,13 @@
 //! These texts are shown after the message of a `error::Error`. A text omits the commands of the error's `Remedy`, which
 //! `peer status` appends.
 
-use peer_replication::apply::conflict::ConflictKind;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::apply::ConflictKind;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::remedy::Remedy;
-use peer_replication::ownership::fence::{FenceRow, LostFence};
+use peer_replication::job::Remedy;
+use peer_replication::ownership::{FenceRow, LostFence};
 use peer_replication::redactable;
-use peer_replication::scope::fan_in::ORIGIN_FIX;
+use peer_replication::scope::ORIGIN_FIX;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -17,22 +17,22 @@ use crate::error::{Error, REGISTER};
 use crate::server_message;
 
 /// Errors that the expression of a generated column raises for an unsuitable value.
-pub const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140, 3141, 3156, 3751];
+pub(crate) const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140, 3141, 3156, 3751];
 
 /// End of a sentence that tells the operator how to get the correct fingerprint of a certificate.
 pub const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the server's data directory";
 
 /// The last step of a fix that begins with a manual step.
-pub const RESYNC: &str = "run `peer resync JOB`";
+pub(crate) const RESYNC: &str = "run `peer resync JOB`";
 
 /// The fix for a generated column whose values the job needs but the source does not log.
-pub const GENERATE_OR_OMIT: &str = "create the table on the target yourself, with an equivalent expression for the generated column, \
+pub(crate) const GENERATE_OR_OMIT: &str = "create the table on the target yourself, with an equivalent expression for the generated column, \
     or omit the column from `columns` in the table's [[tables]] entry";
 
 impl Error {
     /// Returns what makes the job continue without a manual step, if anything does.
-    pub fn remedy(&self) -> Option<Remedy> {
+    pub(crate) fn remedy(&self) -> Option<Remedy> {
         let resync = |table: &TableName| Remedy::ResyncTable {
             target: Box::new(table.clone()),
         };
@@ -173,7 +173,7 @@ impl Error {
 }
 
 /// Returns the configuration line that pins a server's certificate. `secret` names the secret that the job logs in with.
-pub fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
+pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
     match (certificate, secret) {
         (Some(digits), Some(secret)) => format!(
             "peer secret trust {secret}\nFirst check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}. Then run \
@@ -204,7 +204,7 @@ fn mismatch_fix(gtid: &str) -> String {
 
 /// Returns the fix for a server error: SQL for the target where possible, followed by ` -- ` and an explanation. `table` is the
 /// affected table, if known; column and constraint names come from the server's message.
-pub fn suggested_fix(code: u16, message: &str, table: Option<&TableName>) -> String {
+pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>) -> String {
     let table = table.map_or_else(|| "the table".to_owned(), quote::table);
     let named = server_message::first_quoted(message).unwrap_or("…");
     let constraint = server_message::constraint(message).unwrap_or("…");

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::check::grants::schema_pattern;
-use peer_replication::cutover::privileges::{AccountPrivileges, GLOBAL};
+use peer_replication::check::schema_pattern;
+use peer_replication::cutover::{AccountPrivileges, GLOBAL};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::{Escapes, spanned, tokens};
@@ -72,12 +72,12 @@ impl Grants {
         }
     }
 
-    pub fn flavor(&self) -> Flavor {
+    pub(crate) fn flavor(&self) -> Flavor {
         self.flavor
     }
 
     /// The account as GRANT names it, `'user'@'host'`.
-    pub fn account(&self) -> &str {
+    pub(crate) fn account(&self) -> &str {
         &self.account
     }
 
@@ -88,12 +88,12 @@ impl Grants {
     }
 
     /// Returns this server's name for a MySQL 8.0 privilege.
-    pub fn name_of<'a>(&self, privilege: &'a str) -> &'a str {
+    pub(crate) fn name_of<'a>(&self, privilege: &'a str) -> &'a str {
         self.flavor.privilege(privilege).unwrap_or(privilege)
     }
 
     /// Whether the account has this administrative privilege, or SUPER, which includes it.
-    pub fn has_or_super(&self, privilege: &str) -> bool {
+    pub(crate) fn has_or_super(&self, privilege: &str) -> bool {
         self.has_global(privilege) || self.flavor.has_dynamic_privileges() && self.has_global("SUPER")
     }
 
@@ -113,7 +113,7 @@ impl Grants {
 
     /// Returns the `ON` target that a `GRANT` for this whole schema must use, so that the new privilege is added to the account's
     /// existing grant entry.
-    pub fn scope(&self, schema: &str) -> String {
+    pub(crate) fn scope(&self, schema: &str) -> String {
         let exact = || format!("{}.*", quote::identifier(&schema_pattern(schema)));
         self.schema_entry(schema).map_or_else(exact, str::to_owned)
     }
@@ -128,13 +128,13 @@ impl Grants {
         entries.max_by_key(|entry| specificity(entry))
     }
 
-    pub fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
+    pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
         let name = quote::table(table);
         self.has(privilege, &table.schema) || self.grants(privilege, |object| object == name)
     }
 
     /// Whether the account has any table-level grant in this schema.
-    pub fn has_any_on_tables(&self, schema: &str) -> bool {
+    pub(crate) fn has_any_on_tables(&self, schema: &str) -> bool {
         let of_schema = format!("{}.`", quote::identifier(schema));
         self.lines
             .iter()
@@ -142,7 +142,7 @@ impl Grants {
     }
 
     /// Whether the privilege is granted on a scope in GRANT syntax: `*.*` or `` `pattern`.* ``.
-    pub fn has_scope(&self, privilege: &str, scope: &str) -> bool {
+    pub(crate) fn has_scope(&self, privilege: &str, scope: &str) -> bool {
         let pattern = schema_pattern_of(scope);
         // Build a sample schema name from the pattern. Only a grant pattern that is at least as broad can match this name.
         let sample = pattern.map(|pattern| pattern.replace("``", "`").replace('%', "\u{1}").replace('\\', ""));
@@ -151,7 +151,7 @@ impl Grants {
 
     /// Returns `GRANT` statements for `privileges`, one for each schema in which the account lacks any of them on any of
     /// `tables`. Returns `None` if nothing is missing.
-    pub fn missing_grants(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
+    pub(crate) fn missing_grants(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();
         let grant = |schema: &&str| {
@@ -171,7 +171,7 @@ impl Grants {
 
 /// Reads the privileges with which the stored programs of `definer`, given as `user@host`, can run. An account that does not exist
 /// has none. The session's account needs `SELECT` on the `mysql` schema.
-pub async fn of_definer(session: &mut Session, definer: &str) -> Result<AccountPrivileges, Error> {
+pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<AccountPrivileges, Error> {
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
     let user = quote::text(user);
     let host = format!("LOWER({})", quote::text(host));
@@ -194,7 +194,7 @@ pub async fn of_definer(session: &mut Session, definer: &str) -> Result<AccountP
 }
 
 /// Reads the privileges of the accounts that `sql` selects as user, host, and whether their global privileges count.
-pub async fn of_accounts(session: &mut Session, sql: &str) -> Result<AccountPrivileges, Error> {
+pub(crate) async fn of_accounts(session: &mut Session, sql: &str) -> Result<AccountPrivileges, Error> {
     session.execute("SET SESSION sql_mode = ''").await?;
     let mut privileges = AccountPrivileges::default();
     for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
@@ -215,7 +215,7 @@ pub async fn of_accounts(session: &mut Session, sql: &str) -> Result<AccountPriv
 }
 
 /// Returns the privileges that a `GRANT` statement names, without their lists of columns.
-pub fn privileges_in(statement: &str) -> Vec<String> {
+pub(crate) fn privileges_in(statement: &str) -> Vec<String> {
     let privileges = parse(statement).into_iter().flat_map(|line| line.privileges);
     privileges
         .filter_map(|privilege| Some(privilege.split(" (").next()?.to_owned()))

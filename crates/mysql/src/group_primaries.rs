@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::JobSpec;
 use tokio::sync::watch;
 
 use crate::error::Error;
@@ -26,7 +26,7 @@ pub fn publish(new: Primaries) {
 ///
 /// # Errors
 /// [`Error::Unreachable`] if this peer does not know the group.
-pub fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
+pub(crate) fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
     let Some(group) = spec.group() else { return Ok(spec.clone()) };
     let primary = PRIMARIES.borrow().get(group).map(|primary| spec.at(primary));
     primary.ok_or_else(|| Error::unreachable(spec.host.clone(), "this peer does not know a database group of that name"))
@@ -44,7 +44,7 @@ pub fn with_primaries(mut job: JobSpec) -> JobSpec {
 }
 
 /// Waits until `spec` no longer resolves to `current`. Never returns if `spec` does not name a group.
-pub async fn primary_changed(spec: &DatabaseSpec, current: &DatabaseSpec) {
+pub(crate) async fn primary_changed(spec: &DatabaseSpec, current: &DatabaseSpec) {
     let mut primaries = PRIMARIES.subscribe();
     while resolve(spec).is_ok_and(|now| now == *current) {
         primaries.changed().await.expect("the sender is never dropped");

@@ -1,9 +1,11 @@
 //! Everything that talks to a database.
 
+#![warn(unreachable_pub)]
+
 pub mod activity;
 mod address_check;
 pub mod authentication;
-pub mod canonical;
+mod canonical;
 pub mod credentials;
 pub mod cutover;
 mod driver_proxy;
@@ -19,10 +21,10 @@ pub mod meta_schema;
 pub mod objects;
 mod packet_socket;
 pub mod preflight;
-pub mod registry;
+mod registry;
 mod response_guard;
 pub mod schema;
-pub mod server_load;
+mod server_load;
 mod server_message;
 pub mod session;
 pub mod session_settings;
@@ -30,13 +32,13 @@ pub mod sink;
 pub mod source;
 pub mod stages;
 mod storage_engine;
-pub mod suggested_sql;
+mod suggested_sql;
 mod tls;
 mod unix_socket;
 pub mod verify;
 
 /// Returns this machine's time in microseconds since the Unix epoch. A row that is read from a table gets this as its commit time.
-pub fn unix_us() -> u64 {
+pub(crate) fn unix_us() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| since.as_micros() as u64)
 }

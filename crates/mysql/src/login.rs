@@ -9,11 +9,10 @@ use mysql_common::constants::CapabilityFlags;
 use mysql_common::io::ParseBuf;
 use mysql_common::packets::{AuthPlugin, HandshakePacket, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
+use peer_flow::login::TrustedCa;
 use peer_flow::login::credentials::{Credentials, UnusableSecret};
 use peer_flow::login::secrets::read_ca;
-use peer_flow::login::server_trust::TrustedCa;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer_schema::stable_hash::hex256;
 use rustls_pki_types::CertificateDer;
@@ -32,28 +31,28 @@ const COLLATION: u8 = 45;
 const KEEPALIVE: Duration = Duration::from_secs(10);
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub struct ClientOptions {
-    pub capabilities: CapabilityFlags,
-    pub packet_bytes_max: u32,
+pub(crate) struct ClientOptions {
+    pub(crate) capabilities: CapabilityFlags,
+    pub(crate) packet_bytes_max: u32,
 }
 
-pub struct PendingLogin<'a> {
+pub(crate) struct PendingLogin<'a> {
     spec: &'a DatabaseSpec,
     packets: PacketSocket,
     greeting: Vec<u8>,
 }
 
 /// An authenticated connection, ready for commands.
-pub struct LoggedIn {
-    pub packets: PacketSocket,
+pub(crate) struct LoggedIn {
+    pub(crate) packets: PacketSocket,
     /// The OK packet with which the server accepted the login.
-    pub ok: Vec<u8>,
-    pub identity: Identity,
+    pub(crate) ok: Vec<u8>,
+    pub(crate) identity: Identity,
 }
 
 impl<'a> PendingLogin<'a> {
     /// Connects to `socket`, or else to the host and port of `spec`, and reads the greeting.
-    pub async fn connect(spec: &'a DatabaseSpec, socket: Option<&Path>) -> Result<Self, Error> {
+    pub(crate) async fn connect(spec: &'a DatabaseSpec, socket: Option<&Path>) -> Result<Self, Error> {
         let mut packets = match socket {
             Some(path) => {
                 let address = path.display().to_string();
@@ -66,12 +65,12 @@ impl<'a> PendingLogin<'a> {
         Ok(Self { spec, packets, greeting })
     }
 
-    pub fn greeting(&self) -> &[u8] {
+    pub(crate) fn greeting(&self) -> &[u8] {
         &self.greeting
     }
 
     /// Switches to TLS, authenticates, and waits until the login is accepted.
-    pub async fn log_in(self, credentials: &Credentials, terms: ClientOptions) -> Result<LoggedIn, Error> {
+    pub(crate) async fn log_in(self, credentials: &Credentials, terms: ClientOptions) -> Result<LoggedIn, Error> {
         let Self {
             spec,
             mut packets,
@@ -271,7 +270,7 @@ pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -
 }
 
 /// Serializes a value as a packet body.
-pub fn serialized(value: &impl MySerialize) -> Vec<u8> {
+pub(crate) fn serialized(value: &impl MySerialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.serialize(&mut bytes);
     bytes

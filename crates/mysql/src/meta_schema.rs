@@ -3,8 +3,8 @@
 //! `sink::ownership::meta` creates these schemas. A source skips them, and `preflight` reads them to learn what
 //! other jobs write.
 
-use peer_replication::scope::protected_schemas::shadow_schema;
-use peer_replication::stream::origin::MARKER_TABLE;
+use peer_replication::scope::shadow_schema;
+use peer_replication::stream::MARKER_TABLE;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -12,17 +12,17 @@ use crate::error::Error;
 use crate::session::Session;
 
 /// The comment of the table `fence`, which identifies a meta schema and its version. Every version begins with `peer-meta v`.
-pub const FENCE_COMMENT: &str = "peer-meta version 2";
+pub(crate) const FENCE_COMMENT: &str = "peer-meta version 2";
 
 /// Name of the table that marks the shadow schema (`sink::ddl::shadow`). The other tables there can have any name.
-pub const MARK: &str = "peer_meta_mark";
+pub(crate) const MARK: &str = "peer_meta_mark";
 
 /// SQL expression for the target's `SCHEMA.TABLE` name in a row of `table_definition`.
 pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
     COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name))";
 
 /// Whether a meta schema can hold a table of this name.
-pub fn is_own_table(name: &str) -> bool {
+pub(crate) fn is_own_table(name: &str) -> bool {
     const NAMES: &str = "acknowledged catalog conflict copied_object copy cutover ddl_journal dropped_trigger fence heartbeat progress scope session \
                          shared_table table_definition verification";
     NAMES.split(' ').any(|own| own == name)
@@ -31,13 +31,13 @@ pub fn is_own_table(name: &str) -> bool {
             .any(|prefix| name.starts_with(prefix))
 }
 
-pub fn is_shadow_mark(table: &TableName) -> bool {
+pub(crate) fn is_shadow_mark(table: &TableName) -> bool {
     table.table == MARK && table.schema.ends_with(&shadow_schema(""))
 }
 
 /// Returns the meta and shadow schemas that the account can see. Any user can create a table with peer's comment, so a schema
 /// that also contains other tables is treated as an application schema.
-pub async fn own_schemas(session: &mut Session) -> Result<Vec<String>, Error> {
+pub(crate) async fn own_schemas(session: &mut Session) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME IN ('fence', '{MARK}') \
          AND TABLE_COMMENT LIKE 'peer-meta v%'"

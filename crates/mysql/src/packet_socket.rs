@@ -17,10 +17,10 @@ use crate::source::binlog::dump_feed::{FeedError, server_error};
 /// Maximum size of a received packet. Login packets have a few hundred bytes, and error messages slightly more.
 const PACKET_BYTES_MAX: usize = 1 << 20;
 
-pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-pub struct PacketSocket {
+pub(crate) struct PacketSocket {
     socket: Box<dyn Socket>,
     address: String,
     /// Sequence number of the next packet of the current command.
@@ -28,7 +28,7 @@ pub struct PacketSocket {
 }
 
 impl PacketSocket {
-    pub fn new(socket: impl Socket + 'static, address: String) -> Self {
+    pub(crate) fn new(socket: impl Socket + 'static, address: String) -> Self {
         Self {
             socket: Box::new(socket),
             address,
@@ -37,12 +37,12 @@ impl PacketSocket {
     }
 
     /// `host:port` or the path of a Unix socket, for errors.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
     /// Switches to TLS, and returns the server's certificate followed by its intermediates.
-    pub async fn secure(&mut self, client: Arc<ClientConfig>, host: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+    pub(crate) async fn secure(&mut self, client: Arc<ClientConfig>, host: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
         let no_tls = |reason: String| Error::Tls {
             address: self.address.clone(),
             reason,
@@ -59,12 +59,12 @@ impl PacketSocket {
         Ok(chain)
     }
 
-    pub async fn command(&mut self, body: &[u8]) -> Result<(), Error> {
+    pub(crate) async fn command(&mut self, body: &[u8]) -> Result<(), Error> {
         self.sequence = 0;
         self.write(body).await
     }
 
-    pub async fn write(&mut self, body: &[u8]) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, body: &[u8]) -> Result<(), Error> {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes();
         if length[3] != 0 {
             return Err(self.lost("the request is too large (16 MiB or more)"));
@@ -77,7 +77,7 @@ impl PacketSocket {
     }
 
     /// Receives the next packet without interpreting it.
-    pub async fn read(&mut self) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn read(&mut self) -> Result<Vec<u8>, Error> {
         let mut head = [0; 4];
         self.read_exact(&mut head).await?;
         let length = u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize;
@@ -91,7 +91,7 @@ impl PacketSocket {
     }
 
     /// Receives the server's next packet, and converts an error packet into an `Error`.
-    pub async fn read_response(&mut self, operation: &'static str) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn read_response(&mut self, operation: &'static str) -> Result<Vec<u8>, Error> {
         let body = self.read().await?;
         if body.first() == Some(&0xff) {
             return Err(self.explain(operation, server_error(&body)));
@@ -100,29 +100,29 @@ impl PacketSocket {
     }
 
     /// Receives the raw bytes that follow the response to a command. Returns 0 if the server closed the connection. Cancel-safe.
-    pub async fn read_into(&mut self, buffer: &mut BytesMut) -> Result<usize, Error> {
+    pub(crate) async fn read_into(&mut self, buffer: &mut BytesMut) -> Result<usize, Error> {
         let read = self.socket.read_buf(buffer).await;
         read.map_err(|error| self.lost(&error.to_string()))
     }
 
     /// Closes the connection, ignoring errors.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         drop(self.socket.shutdown().await);
     }
 
     /// Returns the underlying socket. Call it only between packets.
-    pub fn into_socket(self) -> Box<dyn Socket> {
+    pub(crate) fn into_socket(self) -> Box<dyn Socket> {
         self.socket
     }
 
-    pub fn explain(&self, operation: &'static str, error: FeedError) -> Error {
+    pub(crate) fn explain(&self, operation: &'static str, error: FeedError) -> Error {
         match error {
             FeedError::Server { code, message } => Error::server(self.address.clone(), operation, code, message),
             FeedError::Damaged(error) => self.lost(&error.to_string()),
         }
     }
 
-    pub fn lost(&self, reason: &str) -> Error {
+    pub(crate) fn lost(&self, reason: &str) -> Error {
         Error::lost(&self.address, reason)
     }
 

@@ -5,13 +5,13 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 /// Values by key. A value exists for as long as some job holds it. Clones refer to the same values.
-pub struct Registry<K, V>(Arc<Mutex<Entries<K, V>>>);
+pub(crate) struct Registry<K, V>(Arc<Mutex<Entries<K, V>>>);
 
 type Entries<K, V> = Vec<(K, Weak<V>)>;
 
 impl<K: PartialEq, V> Registry<K, V> {
     /// Returns the value for `key`. Creates it if there is none for which `is_usable` is true.
-    pub fn get_or_create(&self, key: K, is_usable: impl Fn(&V) -> bool, create: impl FnOnce() -> V) -> Arc<V> {
+    pub(crate) fn get_or_create(&self, key: K, is_usable: impl Fn(&V) -> bool, create: impl FnOnce() -> V) -> Arc<V> {
         let mut entries = self.0.lock();
         entries.retain(|(_, value)| value.strong_count() > 0);
         let same_key = entries.iter().filter(|(known, _)| *known == key);

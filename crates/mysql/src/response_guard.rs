@@ -17,10 +17,10 @@ const PACKET_OVERHEAD_BYTES: usize = 32;
 
 /// The number of bytes that the server may still send for the current call. Clones share the same budget.
 #[derive(Clone, Debug, Default)]
-pub struct ResponseBudget(Arc<AtomicUsize>);
+pub(crate) struct ResponseBudget(Arc<AtomicUsize>);
 
 impl ResponseBudget {
-    pub fn set(&self, bytes: usize) {
+    pub(crate) fn set(&self, bytes: usize) {
         self.0.store(bytes, Ordering::Relaxed);
     }
 
@@ -32,7 +32,7 @@ impl ResponseBudget {
 }
 
 #[derive(Debug, Default)]
-pub struct ResponseGuard {
+pub(crate) struct ResponseGuard {
     budget: ResponseBudget,
     header: Vec<u8>,
     payload_left: usize,
@@ -42,7 +42,7 @@ pub struct ResponseGuard {
 }
 
 impl ResponseGuard {
-    pub fn new(budget: ResponseBudget) -> Self {
+    pub(crate) fn new(budget: ResponseBudget) -> Self {
         Self {
             budget,
             ..Self::default()
@@ -50,7 +50,7 @@ impl ResponseGuard {
     }
 
     /// Inspects the next bytes from the server, and returns whether they may be passed to the driver.
-    pub fn admits(&mut self, mut bytes: &[u8]) -> bool {
+    pub(crate) fn admits(&mut self, mut bytes: &[u8]) -> bool {
         let mut cost = bytes.len();
         while let Some((&first, rest)) = bytes.split_first() {
             if self.payload_left > 0 {

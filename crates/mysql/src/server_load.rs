@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::session::Session;
 
 #[derive(Clone, Copy, Debug)]
-pub struct ServerLoad {
+pub(crate) struct ServerLoad {
     /// `Threads_running`, excluding this session.
     pub threads_running: u64,
     /// More than nine tenths of `max_connections` are in use.
@@ -14,7 +14,7 @@ pub struct ServerLoad {
 
 impl ServerLoad {
     /// Reads the server's status variables, which needs no privilege.
-    pub async fn read(session: &mut Session) -> Result<Self, Error> {
+    pub(crate) async fn read(session: &mut Session) -> Result<Self, Error> {
         let sql = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Threads_running', 'Threads_connected')";
         let status: Vec<(String, String)> = session.rows(sql).await?;
         let number = |name: &str| {

@@ -18,8 +18,8 @@ use mysql_async::{Conn, DriverError, OptsBuilder, Row, Value};
 use peer_flow::login::credentials::{Credentials, credentials_of};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::stream::origin::Origin;
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::stream::Origin;
 use peer_schema::quote;
 use peer_schema::stable_hash::uuid_of;
 use tokio::sync::Mutex;
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// Like `connect`, but for rows of user tables, each of which may be as large as MySQL allows.
-    pub fn connect_for_rows(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
+    pub(crate) fn connect_for_rows(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
         Self::connect_with(spec, PACKET_BYTES_MAX).boxed()
     }
 
@@ -180,7 +180,7 @@ impl Session {
     }
 
     /// Returns the values of the named global variables, omitting any that the server lacks.
-    pub async fn globals(&mut self, names: &[&str]) -> Result<BTreeMap<String, String>, Error> {
+    pub(crate) async fn globals(&mut self, names: &[&str]) -> Result<BTreeMap<String, String>, Error> {
         self.variables("GLOBAL", names).await
     }
 
@@ -197,7 +197,7 @@ impl Session {
     }
 
     /// Asks the server which of these variables it has, and sets those that have another value.
-    pub async fn ensure_settings(&mut self, wanted: &[SessionSetting]) -> Result<(), Error> {
+    pub(crate) async fn ensure_settings(&mut self, wanted: &[SessionSetting]) -> Result<(), Error> {
         let names = wanted.iter().map(|(name, _)| *name);
         let names: Vec<&str> = names.filter(|name| self.flavor.has_variable(name)).collect();
         let current = self.variables("SESSION", &names).await?;
@@ -219,7 +219,7 @@ impl Session {
 
     /// Detects whether the server is a managed cloud service. Until this is called, the server is assumed to be self-hosted.
     /// Detection is a separate step so that most logins avoid the extra query.
-    pub async fn detect_hosting(&mut self) -> Result<(), Error> {
+    pub(crate) async fn detect_hosting(&mut self) -> Result<(), Error> {
         let variables = self.globals(&hosting::MARKERS).await?;
         self.flavor = self
             .flavor
@@ -228,7 +228,7 @@ impl Session {
     }
 
     /// Sets session variables, given as `name = value`, and skips those that the server lacks.
-    pub async fn set<S: AsRef<str>>(&mut self, assignments: &[S]) -> Result<(), Error> {
+    pub(crate) async fn set<S: AsRef<str>>(&mut self, assignments: &[S]) -> Result<(), Error> {
         self.execute(self.flavor.session_settings(assignments)).await.map(drop)
     }
 
@@ -237,7 +237,7 @@ impl Session {
     }
 
     /// Whether the job has `binlog = false`. The server's binlog is then treated as permanently empty.
-    pub fn ignores_binlog(&self) -> bool {
+    pub(crate) fn ignores_binlog(&self) -> bool {
         self.ignores_binlog
     }
 
@@ -256,21 +256,21 @@ impl Session {
     }
 
     /// From now on each DDL statement begins with a comment that names this origin (`peer_replication::stream::origin`).
-    pub fn set_origin(&mut self, origin: Origin) {
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
         self.origin = origin;
     }
 
-    pub fn allowed_schemas(&self) -> &AllowedSchemas {
+    pub(crate) fn allowed_schemas(&self) -> &AllowedSchemas {
         &self.allowed_schemas
     }
 
     /// Rereads which schemas the secret allows, as a new login would. `spec` is the endpoint of this session.
-    pub fn reread_secret(&mut self, spec: &DatabaseSpec) -> Result<(), Error> {
+    pub(crate) fn reread_secret(&mut self, spec: &DatabaseSpec) -> Result<(), Error> {
         self.allowed_schemas = credentials_of(&group_primaries::resolve(spec)?)?.schemas;
         Ok(())
     }
 
-    pub fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         &self.origin
     }
 
@@ -287,7 +287,7 @@ impl Session {
 
     /// Runs a single statement that came from another server. It is sent as a prepared statement, because only that guarantees
     /// that the text cannot run further, appended statements. `limit` bounds the run time.
-    pub async fn execute_one(&mut self, text: &[u8], limit: Duration) -> Result<(), Error> {
+    pub(crate) async fn execute_one(&mut self, text: &[u8], limit: Duration) -> Result<(), Error> {
         let mark = if self.origin.is_local() {
             String::new()
         } else {
@@ -301,7 +301,7 @@ impl Session {
     }
 
     /// How long `execute`, `rows` and `first` wait for an answer.
-    pub fn call_limit(&self) -> Duration {
+    pub(crate) fn call_limit(&self) -> Duration {
         self.call_limit
     }
 
@@ -314,7 +314,7 @@ impl Session {
     }
 
     /// Like `rows`, but with an explicit size limit, for results that grow with the size of the job.
-    pub async fn rows_up_to<T>(&mut self, bytes_max: usize, sql: impl AsRef<str>) -> Result<Vec<T>, Error>
+    pub(crate) async fn rows_up_to<T>(&mut self, bytes_max: usize, sql: impl AsRef<str>) -> Result<Vec<T>, Error>
     where
         T: FromRow + Send + 'static,
     {
@@ -332,19 +332,19 @@ impl Session {
     }
 
     /// Whether a query returns a row.
-    pub async fn exists(&mut self, sql: impl AsRef<str>) -> Result<bool, Error> {
+    pub(crate) async fn exists(&mut self, sql: impl AsRef<str>) -> Result<bool, Error> {
         Ok(self.first::<Row>(sql).await?.is_some())
     }
 
     /// Takes a user lock, which the server releases when the session ends. Returns false if another session still holds the
     /// lock after `wait`, which is rounded down to seconds.
-    pub async fn get_lock(&mut self, name: &str, wait: Duration) -> Result<bool, Error> {
+    pub(crate) async fn get_lock(&mut self, name: &str, wait: Duration) -> Result<bool, Error> {
         let sql = format!("SELECT GET_LOCK({}, {})", quote::text(name), wait.as_secs());
         Ok(self.first(sql).await? == Some(Some(true)))
     }
 
     /// Returns the ID of the connection that holds a user lock.
-    pub async fn lock_holder(&mut self, name: &str) -> Result<Option<u64>, Error> {
+    pub(crate) async fn lock_holder(&mut self, name: &str) -> Result<Option<u64>, Error> {
         let sql = format!("SELECT IS_USED_LOCK({})", quote::text(name));
         Ok(self.first(sql).await?.flatten())
     }
@@ -394,7 +394,7 @@ impl Session {
 
     /// Like `with_timeout`, but without a limit on the response size. `work` must therefore stream the response instead of holding all
     /// of it in memory.
-    pub async fn scan<T>(
+    pub(crate) async fn scan<T>(
         &mut self,
         limit: Duration,
         operation: &'static str,
@@ -430,7 +430,7 @@ impl Session {
     }
 
     /// Returns the rows of SHOW REPLICA STATUS whose applier runs. It needs REPLICATION CLIENT.
-    pub async fn running_replica_channels(&mut self) -> Result<Vec<Row>, Error> {
+    pub(crate) async fn running_replica_channels(&mut self) -> Result<Vec<Row>, Error> {
         let (sql, column) = self.flavor.replica_status();
         let mut channels = self.rows(sql).await?;
         channels.retain(|channel| text_of(channel, column).as_deref() == Some("Yes"));
@@ -439,7 +439,7 @@ impl Session {
 
     /// Pings the server whenever the session is idle. This allows a short `wait_timeout`: the server then ends the session and
     /// rolls back its transaction only if this process is frozen.
-    pub fn keep_alive(&mut self) {
+    pub(crate) fn keep_alive(&mut self) {
         let driver = Arc::clone(&self.driver);
         self.pinging = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
@@ -454,25 +454,25 @@ impl Session {
     }
 
     /// Whether any call has failed or was cancelled.
-    pub fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }
 
     /// Whether a call has found the connection closed or unresponsive.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.is_gone
     }
 
     /// The time since the last call.
-    pub fn idle_time(&self) -> Duration {
+    pub(crate) fn idle_time(&self) -> Duration {
         self.used_at.elapsed()
     }
 
-    pub async fn ping(&mut self) -> Result<(), Error> {
+    pub(crate) async fn ping(&mut self) -> Result<(), Error> {
         self.ping_within(CONNECT_TIMEOUT).await
     }
 
-    pub async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
+    pub(crate) async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
         self.with_timeout(limit, "a ping", async |conn| conn.ping().await).await
     }
 
@@ -482,12 +482,12 @@ impl Session {
     }
 
     /// The server's `VERSION()` at connect.
-    pub fn version(&self) -> &str {
+    pub(crate) fn version(&self) -> &str {
         &self.version
     }
 
     /// `host:port`, for errors.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
@@ -496,12 +496,12 @@ impl Session {
         self.proxy.identity()
     }
 
-    pub fn connection_id(&self) -> u32 {
+    pub(crate) fn connection_id(&self) -> u32 {
         self.connection_id
     }
 
     /// Sets how long `execute`, `rows` and `first` wait for an answer.
-    pub fn set_call_limit(&mut self, limit: Duration) {
+    pub(crate) fn set_call_limit(&mut self, limit: Duration) {
         self.call_limit = limit;
     }
 
@@ -523,7 +523,7 @@ impl Session {
         drop(timeout(Duration::from_secs(1), disconnecting).await);
     }
 
-    pub fn explain(&self, operation: &'static str, error: mysql_async::Error) -> Error {
+    pub(crate) fn explain(&self, operation: &'static str, error: mysql_async::Error) -> Error {
         classify(&self.address, operation, error)
     }
 
@@ -548,7 +548,7 @@ impl Session {
 }
 
 /// Returns a column of a SHOW statement; `None` if it is missing, NULL or not UTF-8.
-pub fn text_of(row: &Row, column: &str) -> Option<String> {
+pub(crate) fn text_of(row: &Row, column: &str) -> Option<String> {
     row.get_opt(column)?.ok()
 }
 
@@ -626,7 +626,7 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::diagnostic::disposition::Disposition;
+    use peer_replication::diagnostic::Disposition;
     use peer_replication::job::database::{Secret, TlsMode};
 
     use super::*;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 /// A variable and its value, as `SHOW VARIABLES` prints them.
-pub type SessionSetting = (&'static str, &'static str);
+pub(crate) type SessionSetting = (&'static str, &'static str);
 
 const UNLIMITED: &str = "18446744073709551615";
 /// No value is changed silently. Zero dates, dates such as `2020-02-31` and a 0 in an `AUTO_INCREMENT` column are stored as they are.
@@ -30,7 +30,7 @@ const BEFORE_FIRST_QUERY: &[SessionSetting] = &[
 ];
 
 /// Each of these is set if the server has it.
-pub const BASELINE: &[SessionSetting] = &[
+pub(crate) const BASELINE: &[SessionSetting] = &[
     // Transactions
     ("completion_type", "NO_CHAIN"),
     ("innodb_snapshot_isolation", "OFF"),
@@ -105,7 +105,7 @@ pub const BASELINE: &[SessionSetting] = &[
 
 /// Makes a server accept any table definition unchanged, because the source has already accepted it. Strict mode would refuse
 /// duplicate ENUM labels and some defaults.
-pub const ACCEPT_ANY_DEFINITION: &[SessionSetting] = &[
+pub(crate) const ACCEPT_ANY_DEFINITION: &[SessionSetting] = &[
     ("innodb_strict_mode", "OFF"),
     ("restrict_fk_on_non_standard_key", "OFF"),
     ("sql_generate_invisible_primary_key", "OFF"),
@@ -156,7 +156,7 @@ pub enum SessionPurpose {
 }
 
 impl SessionPurpose {
-    pub fn settings(self) -> &'static [SessionSetting] {
+    pub(crate) fn settings(self) -> &'static [SessionSetting] {
         match self {
             Self::Source => &[
                 ("lock_wait_timeout", "1"),
@@ -224,18 +224,18 @@ pub fn is_set(variable: &str) -> bool {
 }
 
 /// Returns the first statement of every session, which is valid on all servers.
-pub fn first_statement() -> String {
+pub(crate) fn first_statement() -> String {
     let assignments: Vec<String> = BEFORE_FIRST_QUERY.iter().map(assignment).collect();
     format!("SET SESSION {} {BY_VERSION}", assignments.join(", "))
 }
 
 /// Returns the statement that restores the baseline's `sql_mode`.
-pub fn strict_mode() -> String {
+pub(crate) fn strict_mode() -> String {
     format!("SET SESSION sql_mode = '{STRICT_MODE}'")
 }
 
 /// Returns `name = value`.
-pub fn assignment((name, value): &SessionSetting) -> String {
+pub(crate) fn assignment((name, value): &SessionSetting) -> String {
     if value.parse::<u64>().is_ok() || *value == "NULL" {
         format!("{name} = {value}")
     } else {
@@ -245,14 +245,14 @@ pub fn assignment((name, value): &SessionSetting) -> String {
 
 /// The assignments that bring a session to the wanted settings.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct SettingChanges {
+pub(crate) struct SettingChanges {
     pub required: Vec<String>,
     pub if_permitted: Vec<String>,
 }
 
 impl SettingChanges {
     /// `current` holds the session's values by name. A variable that it lacks is skipped.
-    pub fn new(wanted: &[SessionSetting], current: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(wanted: &[SessionSetting], current: &BTreeMap<String, String>) -> Self {
         let mut changes = Self::default();
         for setting @ (name, value) in wanted {
             let Some(actual) = current.get(*name) else { continue };

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::session::Session;
 
 /// Returns the table's storage engine; `None` if the engine is InnoDB or the table does not exist.
-pub async fn non_innodb_engine(session: &mut Session, name: &TableName) -> Result<Option<String>, Error> {
+pub(crate) async fn non_innodb_engine(session: &mut Session, name: &TableName) -> Result<Option<String>, Error> {
     let sql = format!(
         "SELECT ENGINE FROM information_schema.TABLES WHERE {} AND ENGINE <> 'InnoDB'",
         quote::table_condition(name)

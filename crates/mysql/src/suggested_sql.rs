@@ -4,7 +4,7 @@
 
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::Column;
+use peer_schema::table::Column;
 
 const NAME_CHARS_MAX: usize = 64;
 /// Suffix for the name of the schema that tables are moved to.
@@ -13,12 +13,12 @@ const ASIDE: &str = "_before_peer";
 /// The SQL comment that is appended to the statement from [`add_key`]. `INVISIBLE` is deliberately not wrapped in a versioned
 /// comment. An older server would then silently add a visible column, and every `INSERT` without a column list would fail. A
 /// syntax error is safer, because it changes nothing.
-pub const ADD_KEY_NOTE: &str =
+pub(crate) const ADD_KEY_NOTE: &str =
     "before MySQL 8.0.23, omit INVISIBLE, but first check that no application uses SELECT * or INSERT without a column list";
 
 /// Returns SQL that adds an invisible primary key, so that `INSERT INTO t VALUES (…)` and `SELECT *` keep working. The new
 /// column's name differs from all of `columns`.
-pub fn add_key(table: &TableName, columns: &[Column]) -> String {
+pub(crate) fn add_key(table: &TableName, columns: &[Column]) -> String {
     let is_free = |name: &String| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     let mut names = std::iter::once("row_id".to_owned()).chain((2..).map(|n| format!("row_id_{n}")));
     let name = names.find(is_free).expect("a table has fewer columns than there are numbers");
@@ -31,7 +31,7 @@ pub fn add_key(table: &TableName, columns: &[Column]) -> String {
 
 /// Returns advice on ending prepared XA transactions. It deliberately contains no ready-to-run statement, because choosing
 /// wrongly between commit and rollback breaks a distributed transaction.
-pub fn end_prepared(xids: &[String]) -> String {
+pub(crate) fn end_prepared(xids: &[String]) -> String {
     format!(
         "ask the transaction manager for the outcome of each transaction, then run XA COMMIT or XA ROLLBACK with its XID: {}",
         xids.join(" and ")
@@ -40,7 +40,7 @@ pub fn end_prepared(xids: &[String]) -> String {
 
 /// Returns SQL that moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint
 /// names are unique per schema and would collide with those of the new table.
-pub fn rename_to_backup(table: &TableName) -> String {
+pub(crate) fn rename_to_backup(table: &TableName) -> String {
     let kept: String = table.schema.chars().take(NAME_CHARS_MAX - ASIDE.len()).collect();
     let schema = format!("{kept}{ASIDE}");
     format!(
@@ -54,7 +54,7 @@ pub fn rename_to_backup(table: &TableName) -> String {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

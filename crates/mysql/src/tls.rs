@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_flow::login::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck};
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::{ClientConfig, RootCertStore};
@@ -22,7 +22,7 @@ static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Decides whether a connection switches to TLS. `preferred` allows an unencrypted connection only if the server has never
 /// offered TLS to this process. Otherwise an attacker could strip the offer and read all later traffic.
-pub fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
+pub(crate) fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
     let address = address.to_owned();
     let mut offered = OFFERED.lock();
     match spec.tls {
@@ -39,7 +39,7 @@ pub fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<b
 
 /// Checks that one of `roots` has issued the first certificate of `chain` for `name`, and that the certificate is valid now.
 /// The error is the reason why not.
-pub fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &str) -> Result<(), String> {
+pub(crate) fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &str) -> Result<(), String> {
     let (certificate, intermediates) = chain.split_first().ok_or("the server does not offer TLS")?;
     let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
     CertificateVerifier::new(CertificatePolicy::Signed(roots, NameCheck::Host), None)
@@ -49,7 +49,7 @@ pub fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, name: &
 }
 
 /// Builds the TLS client configuration. `identity` is a client certificate with its private key, as PEM.
-pub fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<ClientConfig>, Error> {
+pub(crate) fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<ClientConfig>, Error> {
     let impossible = |reason: String| Error::Tls {
         address: format!("{}:{}", spec.host, spec.port),
         reason,

@@ -9,7 +9,7 @@ use tokio::net::UnixStream;
 
 /// Below a directory such as /tmp, anyone can create the socket while the server is down. The listener must then run as root, as
 /// `mysql`, as this process's user or as the directory's owner.
-pub async fn connect(path: &Path) -> io::Result<UnixStream> {
+pub(crate) async fn connect(path: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(path).await?;
     let listener = stream.peer_cred()?.uid();
     let is_mysql = || matches!(User::from_name("mysql"), Ok(Some(user)) if user.uid.as_raw() == listener);

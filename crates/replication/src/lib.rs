@@ -1,5 +1,7 @@
 //! replication
 
+#![warn(unreachable_pub)]
+
 pub mod apply;
 pub mod backoff;
 pub mod check;

@@ -1,5 +1,7 @@
 //! schema
 
+#![warn(unreachable_pub)]
+
 pub mod definition;
 pub mod filter;
 #[doc(hidden)]

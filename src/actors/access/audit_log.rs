@@ -10,10 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen};
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_flow::disk::error::StoreError;
+use peer_cluster::access::{AuditEntry, AuditRecord, AuditSeen, Caller, Role};
+use peer_flow::disk::StoreError;
 use peer_replication::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;

@@ -8,15 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_cluster::access::audit::{AuditEntry, AuditRecord, AuditSeen, admit_records};
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::provenance::Introducer;
-use peer_cluster::access::revocation::RevocationList;
-use peer_cluster::access::token::{TokenRecord, TokenTable};
+use peer_cluster::access::{
+    AuditEntry, AuditRecord, AuditSeen, Caller, Introducer, RevocationList, TokenRecord, TokenTable, admit_records,
+};
 use peer_cluster::membership::member::{MemberState, find, name_of};
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::NodeId;
-use peer_replication::wire::json::Json;
+use peer_replication::wire::Json;
 use peer_schema::stable_hash::hex256;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

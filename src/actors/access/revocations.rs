@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_cluster::access::revocation::RevocationList;
-use peer_flow::disk::error::StoreError;
+use peer_cluster::access::RevocationList;
+use peer_flow::disk::StoreError;
 use tokio::task::spawn_blocking;
 use tracing::info;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use peer_cluster::access::token::{TokenError, TokenTable};
-use peer_flow::disk::error::StoreError;
+use peer_cluster::access::{TokenError, TokenTable};
+use peer_flow::disk::StoreError;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 

@@ -5,19 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::cutover::machine::{CutoverStep, StepOutcome};
-use peer_cluster::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, switch_refused};
-use peer_cluster::job_table::record::{HoldKind, JobRecord};
-use peer_cluster::job_table::register::Register;
+use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, CutoverStep, StepOutcome, switch_refused};
+use peer_cluster::job_table::{HoldKind, JobRecord, Register};
 use peer_replication::cutover::failback::failback_name;
-use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemOutcome};
-use peer_replication::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::cutover::{Inventory, ItemFilter, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobName};
-use peer_replication::job::spec::{JobSpec, StartPoint, Task};
-use peer_replication::job::status::SinkStatus;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
+use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 

@@ -12,8 +12,8 @@ pub(crate) mod readiness;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_cluster::cutover::state::{Cutover, CutoverPhase};
-use peer_cluster::ownership::first_sync::FirstSync;
+use peer_cluster::cutover::{Cutover, CutoverPhase};
+use peer_cluster::ownership::FirstSync;
 use peer_replication::ids::NodeId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;

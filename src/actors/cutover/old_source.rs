@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::cutover::state::{Cutover, CutoverPhase};
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::cutover::{Cutover, CutoverPhase};
+use peer_cluster::job_table::{JobRecord, Register};
 use peer_mysql::cutover::closed_source;
-use peer_mysql::source::binlog::dump_connection::ReaderOptions;
+use peer_mysql::source::binlog::ReaderOptions;
+use peer_replication::cutover::SourceViolation;
 use peer_replication::cutover::failback::failback_name;
-use peer_replication::cutover::server_command::SourceViolation;
 use tokio::time::sleep;
 use tracing::{debug, error};
 

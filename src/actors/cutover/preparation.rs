@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use peer_cluster::cutover::state::{Cutover, switch_refused};
-use peer_replication::cutover::inventory::{Inventory, ItemName, ItemOutcome, ItemResult, definition_result};
-use peer_replication::cutover::server_command::{ObjectDefinition, ObjectKind, ServerCommand, ServerObject};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_cluster::cutover::{Cutover, switch_refused};
+use peer_replication::cutover::{
+    Inventory, ItemName, ItemOutcome, ItemResult, ObjectDefinition, ObjectKind, ServerCommand, ServerObject, definition_result,
+};
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
-use peer_replication::verify::report::{VerifyReport, VerifyRequest};
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};

@@ -2,21 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use peer_cluster::cutover::state::{Cutover, CutoverOptions, switch_refused};
+use peer_cluster::cutover::{Cutover, CutoverOptions, switch_refused};
 use peer_mysql::group_primaries::with_primaries;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
-use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
-use peer_replication::cutover::server_command::{ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Faults;
+use peer_replication::cutover::{
+    Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey,
+};
+use peer_replication::diagnostic::{ErrorCode, Faults};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::{JobSpec, StartPoint, Task};
-use peer_replication::job::status::{SinkPhase, SinkStatus};
-use peer_replication::scope::rule::SelectedTable;
+use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, Task};
+use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 

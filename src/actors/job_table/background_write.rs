@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_cluster::job_table::failure::{Cause, Move};
 use peer_cluster::job_table::merge::{claim_order, merge_moves};
-use peer_cluster::job_table::record::Claim;
+use peer_cluster::job_table::{Cause, Claim, Move};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
 
@@ -85,10 +84,10 @@ impl BackgroundWrites {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::job_table::failure::{MOVES_MAX, RunId};
-    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_cluster::job_table::{MOVES_MAX, RunId};
+    use peer_replication::diagnostic::ErrorCode;
     use peer_replication::ids::{Epoch, NodeId};
-    use peer_replication::job::status::ErrorReport;
+    use peer_replication::job::ErrorReport;
 
     use super::*;
 

@@ -14,8 +14,7 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::register::RegisterWrite;
+use peer_cluster::job_table::{JobRecord, RegisterWrite};
 use peer_cluster::record_admission;
 use peer_mysql::group_primaries;
 use peer_replication::ids::{JobName, NodeId};
@@ -232,12 +231,11 @@ impl SharedJobTable for JobTable {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::job_table::failure::Cause;
     use peer_cluster::job_table::merge::current_run;
-    use peer_cluster::job_table::record::{Claim, Dot, HoldKind, SpecEntry};
-    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_cluster::job_table::{Cause, Claim, Dot, HoldKind, SpecEntry};
+    use peer_replication::diagnostic::ErrorCode;
     use peer_replication::ids::{Epoch, Incarnation};
-    use peer_replication::job::status::ErrorReport;
+    use peer_replication::job::ErrorReport;
 
     use super::*;
 

@@ -5,13 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::alert::settings::AlertPolicy;
-use peer_cluster::job_table::database_group::DatabaseGroup;
+use peer_cluster::access::Caller;
+use peer_cluster::alert::{AlertPolicy, Incident};
 use peer_cluster::job_table::merge::{hash, table_hash};
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::job_table::{DatabaseGroup, JobRecord, Register};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::GROUP_PREFIX;
 

@@ -13,21 +13,18 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::cutover::state::Cutover;
-use peer_cluster::job_table::failure::{Cause, Move};
+use peer_cluster::alert::Incident;
+use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::merge::merge;
 use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResult};
-use peer_cluster::job_table::record::{Claim, HoldKind, JobRecord};
-use peer_cluster::job_table::register::{Register, RegisterWrite};
+use peer_cluster::job_table::{Cause, Claim, HoldKind, JobRecord, Move, Register, RegisterWrite};
 use peer_cluster::mirror::mirror;
-use peer_flow::disk::error::StoreError;
+use peer_flow::disk::StoreError;
 use peer_mysql::group_primaries;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, JobInstanceId, JobName};
-use peer_replication::job::setting::Setting;
-use peer_replication::job::spec::{ChosenPeer, Task};
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::job::{ChosenPeer, Setting, Task};
+use peer_replication::stream::TransactionId;
 use peer_schema::sql::name::TableName;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
@@ -392,8 +389,7 @@ impl Batch {
 mod tests {
     use std::sync::mpsc::sync_channel;
 
-    use peer_cluster::alert::rule::AlertRule;
-    use peer_cluster::alert::subject::AlertSubject;
+    use peer_cluster::alert::{AlertRule, AlertSubject};
     use peer_replication::ids::{Incarnation, NodeId};
     use serde_json::json;
 

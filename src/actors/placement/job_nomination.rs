@@ -6,27 +6,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::check::other_jobs::PrecedingJobs;
-use peer_cluster::job_table::failure::{Cause, Move, RunId};
+use peer_cluster::check::PrecedingJobs;
 use peer_cluster::job_table::merge::{EffectiveState, RunSpec, current_run, effective, moves_of};
-use peer_cluster::job_table::record::{Claim, Dot, JobRecord};
-use peer_cluster::job_table::register::Register;
-use peer_cluster::job_table::task_report::RetryReport;
+use peer_cluster::job_table::{Cause, Claim, Dot, JobRecord, Move, Register, RetryReport, RunId};
 use peer_cluster::membership::member::Roster;
-use peer_cluster::ownership::first_sync::FirstSync;
-use peer_cluster::ownership::nomination::Nomination;
-use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
-use peer_cluster::ownership::retry::RetryStatus;
-use peer_cluster::placement::explanation::{Explanation, Explanations};
+use peer_cluster::ownership::{FirstSync, Nomination, NominationEffect, NominationEvent, NominationPhase, RetryStatus};
 use peer_cluster::placement::ranking::{RankContext, Ranking, rank_with};
-use peer_cluster::placement::summary::JobRankings;
+use peer_cluster::placement::{Explanation, Explanations, JobRankings};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, JobInstanceId, NodeId};
-use peer_replication::job::resolve_request::ResolveRequest;
-use peer_replication::job::spec::{JobSpec, SinkSpec, Task};
-use peer_replication::job::status::ErrorReport;
 use peer_replication::job::update_plan::restart_fields;
-use peer_replication::serialization::stored_json::canonical_json;
+use peer_replication::job::{ErrorReport, JobSpec, ResolveRequest, SinkSpec, Task};
+use peer_replication::serialization::canonical_json;
 use peer_schema::stable_hash::hash64;
 
 use crate::actors::cluster_view::ClusterView;
@@ -393,8 +384,7 @@ fn retry_report(peer: &str, standing: RetryStatus, is_trying: bool, error: &Erro
 mod tests {
     use peer_cluster::job_table::operations::{self, Actor, WriteResult};
     use peer_cluster::membership::member::Member;
-    use peer_replication::diagnostic::disposition::Disposition;
-    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::diagnostic::{Disposition, ErrorCode};
     use peer_replication::ids::JobName;
     use serde_json::json;
 
@@ -603,7 +593,7 @@ mod tests {
         let clock = Clock::new(|| std::time::UNIX_EPOCH + Duration::from_secs(86_400));
         let error = ErrorReport {
             at: String::new(),
-            class: peer_replication::diagnostic::disposition::Disposition::Retry,
+            class: peer_replication::diagnostic::Disposition::Retry,
             ..ErrorReport::fatal(ErrorCode::StatementRefused, "too many", "")
         };
         let standing = RetryStatus {

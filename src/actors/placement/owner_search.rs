@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use peer_cluster::ownership::nomination::{PING_TIMEOUT, PROTECTION};
+use peer_cluster::ownership::{PING_TIMEOUT, PROTECTION};
 use peer_replication::ids::{JobId, JobInstanceId, NodeId};
-use peer_replication::job::spec::SinkSpec;
+use peer_replication::job::SinkSpec;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

@@ -8,13 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use peer_cluster::membership::member::Roster;
-use peer_cluster::ownership::first_sync::FirstSync;
-use peer_cluster::ownership::nomination::TICK;
-use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_cluster::ownership::{FirstSync, NominationEffect, NominationEvent, TICK};
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Incarnation, JobId, JobName, NodeId};
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use peer_replication::redactable;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;

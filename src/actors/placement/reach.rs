@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, effective};
-use peer_cluster::job_table::record::JobRecord;
 use peer_cluster::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, ServerLogin};
 use peer_flow::join::unwrap_join;
 use peer_flow::login::credentials;

@@ -10,21 +10,20 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesOrdered;
 use peer_cluster::check::cluster::{self, ProbeResult};
-use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::{Member, find, name_of, require_link};
+use peer_cluster::placement::JobRankings;
 use peer_cluster::placement::ranking::rank;
-use peer_cluster::placement::summary::JobRankings;
-use peer_mysql::source::binlog::dump_connection::{replica_uuid, server_id};
+use peer_mysql::source::binlog::{replica_uuid, server_id};
 use peer_replication::check::finding::Finding;
-use peer_replication::check::report::{
+use peer_replication::check::{
     CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
 };
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{Incarnation, JobId, NodeId};
 use peer_replication::job::database::address;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;

@@ -6,11 +6,11 @@ use futures_util::future::{join_all, select_ok};
 use peer_cluster::placement::ranking::{Outcome, rank};
 use peer_cluster::placement::reach::ServerLogin;
 use peer_mysql::{credentials, login, preflight};
-use peer_replication::check::report::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
+use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::wire::json::Json;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::wire::Json;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;

@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use peer_cluster::election::paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
-use peer_cluster::election::queue::{CandidateStep, ElectionQueue};
+use peer_cluster::election::{CandidateStep, ElectionQueue, PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
 use peer_cluster::membership::member::MemberState;
-use peer_cluster::ownership::first_sync::FirstSync;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::ownership::FirstSync;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::NodeId;
-use peer_replication::wire::json::Json;
+use peer_replication::wire::Json;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_cluster::alert::health::{ClusterHealth, PeerHealth};
+use peer_cluster::alert::{ClusterHealth, PeerHealth};
 use peer_cluster::membership::member::Member;
 
 use crate::actors::handle::PeerHandle;

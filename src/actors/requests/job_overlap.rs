@@ -6,18 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::check::other_jobs::{guard_context, other_job};
-use peer_cluster::job_table::database_group::unknown_group;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::check::{guard_context, other_job};
+use peer_cluster::job_table::{JobRecord, unknown_group};
 use peer_mysql::group_primaries::with_primaries;
 use peer_replication::check::circular::{self, OtherJob, Ring};
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
-use peer_replication::check::report::{CheckPart, CheckRequest};
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::check::{CheckPart, CheckRequest};
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::JobName;
-use peer_replication::job::pair;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task, pair};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::table::JobTable;

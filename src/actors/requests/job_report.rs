@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_cluster::job_table::task_report::TaskReport;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::job_table::TaskReport;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::stream::retention::BinlogReport;
 use ractor::ActorRef;

@@ -1,7 +1,7 @@
 //! Requests between peers. Each module contains both the client and the server side.
 
 pub(crate) mod check;
-pub mod check_request;
+pub(crate) mod check_request;
 pub(crate) mod elections;
 pub(crate) mod health;
 pub(crate) mod job_overlap;

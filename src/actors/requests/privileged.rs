@@ -4,16 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::access::audit::AuditEntry;
-use peer_cluster::access::caller::Caller;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::access::{AuditEntry, Caller};
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::name_of;
-use peer_replication::check::report::CheckPart;
-use peer_replication::cutover::server_command::ServerCommand;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::check::CheckPart;
+use peer_replication::cutover::ServerCommand;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;

@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use peer_cluster::cutover::state::Cutover;
+use peer_cluster::cutover::Cutover;
 use peer_cluster::membership::member::name_of;
 use peer_cluster::placement::ranking::{Outcome, rank};
-use peer_mysql::source::replica_set::ReplicaSet;
+use peer_mysql::source::ReplicaSet;
 use peer_mysql::{credentials, cutover};
-use peer_replication::cutover::server_command::{ServerCommand, ServerReply};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::cutover::{ServerCommand, ServerReply};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::secret::secret_policy::SecretUse;
-use peer_replication::wire::json::Json;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::secret::SecretUse;
+use peer_replication::wire::Json;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;

@@ -5,15 +5,14 @@
 use std::time::Duration;
 
 use peer_cluster::membership::member::name_of;
-use peer_cluster::placement::summary::JobRankings;
+use peer_cluster::placement::JobRankings;
 use peer_mysql::stages::prerequisites;
+use peer_replication::check::TablesPlan;
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::check::table_plan::TablesPlan;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::wire::json::Json;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::wire::Json;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;

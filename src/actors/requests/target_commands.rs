@@ -6,14 +6,13 @@
 use std::future::Future;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::{Claim, JobRecord};
+use peer_cluster::job_table::{Claim, JobRecord};
 use peer_flow::sink::OwnershipStore;
 use peer_mysql::error::Error;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobInstanceId};
-use peer_replication::job::spec::SinkSpec;
-use peer_replication::ownership::fence::{EvictedOwner, FenceRow};
+use peer_replication::job::SinkSpec;
+use peer_replication::ownership::{EvictedOwner, FenceRow};
 use tokio::time::{sleep, timeout};
 
 use crate::actors::handle::PeerHandle;

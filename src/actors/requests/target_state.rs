@@ -5,14 +5,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::placement::summary::JobRankings;
+use peer_cluster::job_table::JobRecord;
+use peer_cluster::placement::JobRankings;
 use peer_flow::sink::OwnershipStore;
-use peer_replication::apply::conflict::TargetInspection;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::apply::TargetInspection;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::JobSpec;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;

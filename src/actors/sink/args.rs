@@ -5,19 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use peer_cluster::check::other_jobs::PrecedingJobs;
-use peer_flow::disk::spill::SpillFolder;
+use peer_cluster::check::PrecedingJobs;
+use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
-use peer_flow::sink::verify_feed::VerifyFeed;
+use peer_flow::sink::VerifyFeed;
 use peer_replication::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
-use peer_replication::job::backlog;
-use peer_replication::job::resolve_request::ResolveRequest;
 use peer_replication::job::skip::Skips;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::SinkStatus;
-use peer_replication::ownership::fence::AcquireRequest;
-use peer_replication::scope::job_scope::LOST_PROGRESS;
-use peer_replication::stream::progress::Progress;
+use peer_replication::job::{JobSpec, ResolveRequest, SinkStatus, backlog};
+use peer_replication::ownership::AcquireRequest;
+use peer_replication::scope::LOST_PROGRESS;
+use peer_replication::stream::Progress;
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::sink::window_budget::WindowBudget;

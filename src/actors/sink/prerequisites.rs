@@ -9,12 +9,9 @@ use std::time::Duration;
 use peer_flow::error::{FlowError, refuse};
 use peer_flow::sink::{OwnershipStore, Sink};
 use peer_replication::check::finding::Severity;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Faults;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::ErrorReport;
-use peer_replication::wire::json::Json;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Faults};
+use peer_replication::job::{ErrorReport, JobSpec};
+use peer_replication::wire::Json;
 use tokio::time::timeout;
 use tracing::debug;
 

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use peer_cluster::ownership::retry::PROBE_INTERVAL;
+use peer_cluster::ownership::PROBE_INTERVAL;
 use peer_flow::error::FlowError;
 use peer_replication::backoff::Backoff;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::ids::{Generation, NodeId};
-use peer_replication::ownership::crash_backoff::{DEATH_AFTER_MAX, delay_after};
+use peer_replication::ownership::{DEATH_AFTER_MAX, delay_after};
 use tokio::time::Instant;
 
 use crate::actors::sink::args::{ChooseSource, SourcePeer};

@@ -8,14 +8,11 @@ use std::sync::Arc;
 use peer_flow::byte_channel::channel;
 use peer_flow::error::FlowError;
 use peer_flow::patterns::compile_patterns;
-use peer_flow::sink::live_limits::LiveLimits;
-use peer_flow::sink::meter::SinkMeter;
-use peer_flow::sink::{ApplyJob, Sink, SinkReporter, StreamEnd};
+use peer_flow::sink::{ApplyJob, LiveLimits, Sink, SinkMeter, SinkReporter, StreamEnd};
 use peer_replication::ids::SourceEpoch;
-use peer_replication::job::skip;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::stream::progress::Progress;
-use peer_replication::wire::json::Json;
+use peer_replication::job::{JobSpec, skip};
+use peer_replication::stream::Progress;
+use peer_replication::wire::Json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -3,9 +3,9 @@
 //!
 //! Fed by `peer_mysql::stages::source_watch` and the interleave stage; feeds `actors::source::sender`.
 
-use peer_flow::source::channels::SourceHeartbeat;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_replication::wire::json::Json;
+use peer_flow::source::SourceHeartbeat;
+use peer_replication::stream::TransactionSet;
+use peer_replication::wire::Json;
 use tokio::sync::watch;
 
 use crate::transport::message::SourceToSink;

@@ -5,13 +5,10 @@
 use std::collections::VecDeque;
 
 use peer_flow::byte_channel::{BytePermit, ByteReceiver, SizedItem};
-use peer_flow::source::channels::Outgoing;
-use peer_replication::job::spec::LinkSpec;
-use peer_replication::job::status::ErrorReport;
-use peer_replication::stream::item::Item;
-use peer_replication::wire::frame::DATA_BYTES_MAX;
-use peer_replication::wire::json::Json;
-use peer_replication::wire::weight::item_bytes;
+use peer_flow::source::Outgoing;
+use peer_replication::job::{ErrorReport, LinkSpec};
+use peer_replication::stream::Item;
+use peer_replication::wire::{DATA_BYTES_MAX, Json, item_bytes};
 
 use crate::actors::source::split::split;
 use crate::transport::message::SourceToSink;

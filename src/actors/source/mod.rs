@@ -1,8 +1,8 @@
 //! The source task: runs a `Source`, and sends its items within the sink's credit and the rate limit.
 
 pub mod heartbeat;
-pub mod inbox;
+mod inbox;
 pub mod sender;
 pub mod sender_meter;
-pub mod split;
+mod split;
 pub mod task;

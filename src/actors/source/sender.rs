@@ -13,16 +13,12 @@ use std::time::Duration;
 
 use peer_flow::byte_channel::ByteReceiver;
 use peer_flow::error::FlowError;
-use peer_flow::source::channels::{Outgoing, SinkRequests};
-use peer_flow::source::series::SenderSeries;
-use peer_replication::job::spec::LinkSpec;
-use peer_replication::job::status::{DurablePosition, SentTotals};
-use peer_replication::stream::resync_step::ResyncAnswer;
-use peer_replication::wire::batch::{BatchEncoder, encode_batch};
-use peer_replication::wire::frame::{DATA, DATA_BYTES_MAX, Frame};
-use peer_replication::wire::json::Json;
+use peer_flow::source::{Outgoing, SenderSeries, SinkRequests};
+use peer_replication::job::{DurablePosition, LinkSpec, SentTotals};
+use peer_replication::stream::ResyncAnswer;
 use peer_replication::wire::pieces::frames;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::wire::{BatchEncoder, DATA, DATA_BYTES_MAX, Frame, Json, encode_batch};
+use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -307,9 +303,9 @@ impl Sender {
     }
 }
 
-fn too_large(error: peer_replication::wire::error::WireError) -> FlowError {
+fn too_large(error: peer_replication::wire::WireError) -> FlowError {
     match error {
-        peer_replication::wire::error::WireError::TooLong { found, max, .. } => FlowError::TooLarge {
+        peer_replication::wire::WireError::TooLong { found, max, .. } => FlowError::TooLarge {
             what: "a row or a chunk",
             bytes: found,
             bytes_max: max,

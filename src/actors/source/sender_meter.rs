@@ -3,8 +3,8 @@
 //! `actors::source::sender` writes it. The source task's publisher reads it every second, even while the sender is stalled.
 
 use parking_lot::Mutex;
-use peer_replication::job::status::SenderWaitTimes;
-use peer_replication::link::wait_clock::WaitClock;
+use peer_replication::job::SenderWaitTimes;
+use peer_replication::link::WaitClock;
 use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ mod tests {
     use std::time::Duration;
 
     use peer_flow::metrics::Metrics;
-    use peer_flow::source::series::SenderWaitSeries;
+    use peer_flow::source::SenderWaitSeries;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 //! Used by `actors::source::inbox`. Only transactions are split here. A large chunk is split by the code that reads it, because
 //! each chunk's key range must match its rows.
 
-use peer_replication::stream::item::TxnPart;
-use peer_replication::wire::weight::change_bytes;
-use peer_schema::row::change::Change;
+use peer_replication::stream::TxnPart;
+use peer_replication::wire::change_bytes;
+use peer_schema::row::Change;
 
 /// Splits a transaction into ordered parts. Each part has at most `bytes_max` bytes of changes, unless it consists of a single
 /// larger change.
@@ -41,9 +41,9 @@ pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::stream::transaction_set::TransactionId;
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::schema::SchemaId;
+    use peer_replication::stream::TransactionId;
+    use peer_schema::row::Row;
+    use peer_schema::table::SchemaId;
 
     use super::*;
 

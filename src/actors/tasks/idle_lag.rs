@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_flow::metrics::{APPLIER_LAG, GaugeGuard};
-use peer_flow::sink::series::task_label;
+use peer_flow::sink::task_label;
 use peer_replication::ids::{JobName, NodeId};
 
 /// One gauge for each job that is not running and last ran here.
@@ -47,7 +47,7 @@ fn idle_lag_ms(record: &JobRecord, me: &NodeId, now_ms: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::job_table::record::{Claim, LastProgress};
+    use peer_cluster::job_table::{Claim, LastProgress};
     use peer_flow::metrics::Metrics;
     use peer_replication::ids::Incarnation;
 

@@ -61,7 +61,7 @@ impl LinkRates {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::link::congestion::Congestion;
+    use peer_replication::link::Congestion;
 
     use super::*;
 

@@ -5,17 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::{Claim, Dot, FirstCommit, LastProgress};
-use peer_cluster::job_table::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
+use peer_cluster::job_table::{Claim, Dot, ERRORS_MAX, FirstCommit, LastProgress, TaskBrief, TaskReport};
 use peer_cluster::membership::member::name_of;
-use peer_cluster::ownership::nomination::PROTECTION;
+use peer_cluster::ownership::PROTECTION;
 use peer_flow::error::FlowError;
 use peer_flow::metrics::TASK_RESTARTS;
-use peer_mysql::sink::target_server::TargetServers;
+use peer_mysql::sink::TargetServers;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::job::status::{ErrorReport, SinkPhase, SinkStatus};
-use peer_replication::ownership::fence::AcquireRequest;
+use peer_replication::job::{ErrorReport, JobSpec, SinkPhase, SinkStatus, Task};
+use peer_replication::ownership::AcquireRequest;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;

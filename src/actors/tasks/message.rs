@@ -2,15 +2,12 @@
 //!
 //! Messages carry only commands, events and summaries. Row data never passes through an actor mailbox.
 
-use peer_cluster::check::other_jobs::PrecedingJobs;
-use peer_cluster::job_table::record::{Claim, Dot, FirstCommit, LastProgress};
-use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::check::PrecedingJobs;
+use peer_cluster::job_table::{Claim, Dot, FirstCommit, LastProgress, TaskReport};
 use peer_flow::error::FlowError;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
-use peer_replication::job::resolve_request::ResolveRequest;
 use peer_replication::job::skip::Skips;
-use peer_replication::job::spec::{JobSpec, SinkSpec};
-use peer_replication::job::status::SourceStatus;
+use peer_replication::job::{JobSpec, ResolveRequest, SinkSpec, SourceStatus};
 use ractor::{ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 

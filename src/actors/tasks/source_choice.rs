@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use itertools::Itertools;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::{Roster, find};
 use peer_cluster::placement::ranking::{Outcome, RankContext, rank_with};
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task};
 use tokio::sync::watch;
 
 use crate::actors::job_table::table::JobTable;

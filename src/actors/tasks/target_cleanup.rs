@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use peer_flow::sink::OwnershipStore;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::SinkSpec;
-use peer_replication::ownership::fence::AcquireRequest;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::SinkSpec;
+use peer_replication::ownership::AcquireRequest;
 use tokio::time::timeout;
 use tracing::{info, warn};
 

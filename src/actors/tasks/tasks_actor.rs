@@ -7,15 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::{Claim, Dot};
-use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::job_table::{Claim, Dot, TaskReport};
 use peer_cluster::membership::member::TaskCounts;
 use peer_flow::error::FlowError;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, JobName};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::SourceStatus;
+use peer_replication::job::{JobSpec, SourceStatus};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use peer_mysql::credentials;
-use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::sink::ownership::Ownership;
 use peer_mysql::verify::comparison;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobId;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::verify::report::{VerifyReport, VerifyRequest};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::verify::{VerifyReport, VerifyRequest};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;

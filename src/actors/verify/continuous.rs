@@ -13,21 +13,19 @@ use std::time::Duration;
 use peer_flow::error::FlowError;
 use peer_flow::timer::ticker;
 use peer_mysql::credentials;
-use peer_mysql::sink::ownership::store::{Ownership, ReportKind};
-use peer_mysql::verify::comparison::differences::key_text;
-use peer_mysql::verify::comparison::{self, VerifyArgs};
+use peer_mysql::sink::ownership::{Ownership, ReportKind};
+use peer_mysql::verify::comparison::{self, VerifyArgs, key_text};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobId;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::verify::continuous::{
-    ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::stream::CopyRow;
+use peer_replication::verify::{
+    ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, NAMED_MAX, PassProgress, PassResult, VerifyReport,
+    VerifyRequest, source_keys,
 };
-use peer_replication::verify::recent_changes::source_keys;
-use peer_replication::verify::report::{NAMED_MAX, VerifyReport, VerifyRequest};
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;

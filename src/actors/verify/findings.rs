@@ -1,10 +1,10 @@
 //! Keeps the open findings of comparisons in the job table. Only the peer that compares a job writes them.
 
-use peer_cluster::alert::open_findings::OpenFindings;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::alert::OpenFindings;
+use peer_cluster::job_table::Register;
 use peer_replication::ids::JobId;
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::verify::report::VerifyReport;
+use peer_replication::scope::JobScope;
+use peer_replication::verify::VerifyReport;
 use tracing::warn;
 
 use crate::actors::handle::PeerHandle;

@@ -5,4 +5,4 @@ pub(crate) mod continuous;
 mod findings;
 mod repair;
 pub(crate) mod runs;
-pub mod verifications;
+pub(crate) mod verifications;

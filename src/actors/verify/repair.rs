@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_flow::error::FlowError;
-use peer_mysql::sink::ownership::store::Ownership;
+use peer_mysql::sink::ownership::Ownership;
 use peer_mysql::verify::comparison::{self, VerifyArgs};
 use peer_replication::ids::JobId;
-use peer_replication::verify::report::{TableResult, VerifyReport};
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use peer_schema::sql::name::TableName;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -8,34 +8,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_cluster::job_table::record::{HoldKind, JobRecord};
+use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
-use peer_cluster::placement::summary::JobRankings;
+use peer_cluster::placement::JobRankings;
 use peer_flow::error::FlowError;
-use peer_flow::sink::verify_feed::Applied;
+use peer_flow::sink::Applied;
 use peer_flow::timer::ticker;
 use peer_mysql::error::Error;
-use peer_mysql::sink::ownership::store::{Ownership, ReportKind};
+use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::{credentials, preflight};
 use peer_replication::check::overlap::{Certainty, JobTableInfo};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::{ExistingTable, JobSpec, MysqlSink, Task};
-use peer_replication::job::status::SinkStatus;
+use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, SinkStatus, Task};
 use peer_replication::resync::ownership::{OtherWriters, OwnedRows, assume_unknown_history, skips_writes};
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::verify::report::{ExtraRows, Repair, TableResult, VerifyReport, VerifyRequest};
-use peer_replication::verify::request::{ROWS_MAX, RowsRequest, RowsResponse, query_timeout};
-use peer_replication::verify::verdict::Verdict;
-use peer_replication::wire::json::Json;
+use peer_replication::stream::CopyRow;
+use peer_replication::verify::{
+    ExtraRows, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, Verdict, VerifyReport, VerifyRequest, query_timeout,
+};
+use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -63,7 +61,11 @@ pub(super) const NOT_HERE: FlowError =
 ///
 /// # Errors
 /// No peer runs the job's sink, or that peer rejects the request.
-pub async fn ask(peer: &PeerHandle, record: &JobRecord, order: Option<VerifyRequest>) -> Result<Option<VerifyReport>, Fault> {
+pub(crate) async fn ask(
+    peer: &PeerHandle,
+    record: &JobRecord,
+    order: Option<VerifyRequest>,
+) -> Result<Option<VerifyReport>, Fault> {
     let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
     if claim.is_none() && order.is_none() && finished_owner(peer, record).is_none_or(|_| record.holds.is_empty()) {
         // The job has no owner, but any peer can read the last report, because it is stored on the target.
@@ -115,7 +117,7 @@ pub(crate) async fn complete(peer: &PeerHandle, job: &JobName, request: VerifyRe
     }
 }
 
-pub async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
+pub(crate) async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
     let record = peer.record(job).ok_or_else(|| not_running(job))?;
     let report = Json::new(handle_locally(peer, &record, order).await?);
     Ok(Response::Verified(report))
@@ -125,7 +127,7 @@ pub async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyReques
 ///
 /// # Errors
 /// This machine's secret does not permit the request.
-pub async fn digest_rows(
+pub(crate) async fn digest_rows(
     peer: &PeerHandle,
     spec: &JobSpec,
     server: &(String, u16),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_mysql::verify::digester_pool::DigesterPool;
+use peer_mysql::verify::DigesterPool;
 use peer_replication::ids::JobId;
-use peer_replication::verify::report::VerifyReport;
+use peer_replication::verify::VerifyReport;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

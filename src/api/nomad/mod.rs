@@ -15,12 +15,11 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::record::{HoldKind, JobRecord};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::Role;
+use peer_cluster::job_table::{HoldKind, JobRecord};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

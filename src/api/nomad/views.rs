@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use peer_cluster::access::caller::Caller;
-use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::access::Caller;
+use peer_cluster::health::{Desired, JobPhase, JobSummary};
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::{Member, MemberState};
 use peer_cluster::placement::ranking::Ranking;
 use peer_replication::ids::{JobName, NodeId};
+use peer_replication::job::Task;
 use peer_replication::job::job_file::JobFile;
-use peer_replication::job::spec::Task;
 use peer_replication::text::wall_time;
 use peer_schema::stable_hash::uuid_of;
 use serde_json::{Map, Value, json};

@@ -4,8 +4,7 @@ use std::sync::LazyLock;
 
 use itertools::Itertools;
 use peer_mysql::error::Error;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use regex::Regex;
 
 use crate::commands::error::CommandError;

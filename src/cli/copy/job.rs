@@ -6,11 +6,10 @@ use peer_mysql::error::Error;
 use peer_mysql::meta_schema::TARGET_NAME;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_replication::check::report::CheckLine;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_replication::check::CheckLine;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::JobSpec;
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 

@@ -12,17 +12,17 @@ mod run;
 mod scope;
 
 use clap::Args;
+use peer_flow::login::ServerTrust;
 use peer_flow::login::credentials::credentials_of;
 use peer_flow::login::secrets::KnownPassword;
-use peer_flow::login::server_trust::ServerTrust;
 use peer_mysql::session::Session;
 use peer_mysql::source::session;
-use peer_replication::cutover::inventory::{ItemFilter, ItemPattern};
+use peer_replication::cutover::{ItemFilter, ItemPattern};
 use peer_replication::ids::JobName;
+use peer_replication::job::StartPoint;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::StartPoint;
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::stable_hash::hash64;
 use tokio::signal::unix::{SignalKind, signal};
 

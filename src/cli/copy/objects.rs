@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use peer_mysql::error::Error;
-use peer_mysql::objects::program_copy::ProgramCopier;
 use peer_mysql::objects::programs::{self, ListedProgram};
-use peer_mysql::objects::{listing, sequences};
+use peer_mysql::objects::{ProgramCopier, listing, sequences};
 use peer_mysql::session::Session;
 use peer_mysql::sink::tables::triggers::{Trigger, triggers};
 use peer_mysql::sink::tables::{counters, create};
 use peer_mysql::source::{session, tables};
-use peer_replication::cutover::inventory::{ItemKind, ItemName, ItemOutcome, ItemResult};
+use peer_replication::cutover::{ItemKind, ItemName, ItemOutcome, ItemResult};
 use peer_replication::job::database::DatabaseSpec;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;

@@ -1,8 +1,7 @@
 //! The result of `peer copy`, as text and as JSON.
 
-use peer_replication::cutover::inventory::{Inventory, InventoryItem, ItemKind, ItemOutcome};
-use peer_replication::verify::report::VerifyReport;
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::cutover::{Inventory, InventoryItem, ItemKind, ItemOutcome};
+use peer_replication::verify::{Verdict, VerifyReport};
 use serde_json::{Value, json};
 
 use crate::commands::text::{WIDTH_DEFAULT, plural, table};

@@ -6,16 +6,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_cluster::health::summary::JobPhase;
+use peer_cluster::health::JobPhase;
 use peer_mysql::sink::tables::triggers::Trigger;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_mysql::source::session;
-use peer_replication::cutover::inventory::{ItemKind, ItemOutcome, UNLISTED};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::cutover::{ItemKind, ItemOutcome, UNLISTED};
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::verify::report::{TableResult, VerifyReport};
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -3,17 +3,15 @@
 use itertools::Itertools;
 use peer_mysql::error::Error;
 use peer_mysql::grants::Grants;
-use peer_mysql::objects::account_copy::{AccountScript, SourceAccounts};
 use peer_mysql::objects::listing::{self, ListedTable, Listing};
-use peer_mysql::objects::privileges::CopyNeeds;
 use peer_mysql::objects::programs::ListedProgram;
+use peer_mysql::objects::{AccountScript, CopyNeeds, SourceAccounts};
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
-use peer_replication::cutover::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::cutover::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::scope::selection::needs_exact_name;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use peer_schema::sql::name::TableName;
 
 use crate::cli::copy::CopyCommand;

@@ -3,8 +3,7 @@
 use std::fmt::Write;
 
 use clap::Args;
-use peer_cluster::access::audit::AuditEntry;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::{AuditEntry, Role};
 use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};
 

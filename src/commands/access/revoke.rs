@@ -5,12 +5,11 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_cluster::membership::member::Member;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::NodeId;
-use peer_replication::text::label::Label;
+use peer_replication::text::Label;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -5,13 +5,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use peer_cluster::access::role::Role;
-use peer_cluster::access::token::{NewToken, TokenError, TokenRecord};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::text::job_pattern::JobPattern;
-use peer_replication::text::label::Label;
-use peer_replication::text::size::{format_time, parse_time};
+use peer_cluster::access::{NewToken, Role, TokenError, TokenRecord};
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::text::{JobPattern, Label, format_time, parse_time};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::access::tokens::TokenChangeError;

@@ -1,14 +1,14 @@
 //! `drain`, `undrain` and `leave`: commands that a peer applies to itself. Any peer forwards them to the named peer.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, effective};
-use peer_cluster::job_table::record::JobRecord;
 use peer_cluster::membership::member::Member;
 use peer_cluster::placement::ranking::rank;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_cluster::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue};
+use peer_cluster::access::Role;
+use peer_cluster::election::{CandidateStep, ElectionCandidate, ElectionQueue};
 use peer_replication::ids::JobName;
 use peer_schema::printable::one_line;
 use serde::{Deserialize, Serialize};

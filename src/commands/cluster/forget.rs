@@ -4,14 +4,11 @@
 //! again.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_cluster::alert::incident::IncidentDismissal;
-use peer_cluster::alert::rule::AlertRule;
-use peer_cluster::alert::subject::AlertSubject;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::access::Role;
+use peer_cluster::alert::{AlertRule, AlertSubject, IncidentDismissal};
+use peer_cluster::job_table::Register;
 use peer_cluster::membership::member::Member;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 

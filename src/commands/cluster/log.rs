@@ -1,7 +1,7 @@
 //! `node log`: shows or changes the log filter of the peer that receives the command.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;

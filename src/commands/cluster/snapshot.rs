@@ -9,11 +9,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use peer_cluster::access::role::Role;
-use peer_cluster::cutover::state::Cutover;
-use peer_cluster::job_table::database_group::DatabaseGroup;
+use peer_cluster::access::Role;
+use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::operations::OperationError;
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::job_table::{DatabaseGroup, JobRecord};
 use peer_cluster::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
 use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};

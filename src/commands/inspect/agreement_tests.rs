@@ -1,7 +1,7 @@
 //! Tests that `status`, `jobs` and `alerts` agree about a job. The overview and `/metrics` are derived from `jobs`.
 
-use peer_cluster::alert::evaluator::AlertReading;
-use peer_cluster::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
+use peer_cluster::alert::AlertReading;
+use peer_cluster::alert::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
 use peer_cluster::fixtures::{Fixture, NOW_MS};
 use serde_json::json;
 

@@ -3,18 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use peer_cluster::access::role::Role;
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::alert::rule::AlertRule;
-use peer_cluster::alert::settings::{AlertSettingChange, AlertSettings};
-use peer_cluster::alert::subject::AlertSubject;
-use peer_cluster::job_table::register::Register;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::Role;
+use peer_cluster::alert::{AlertRule, AlertSettingChange, AlertSettings, AlertSubject, Incident};
+use peer_cluster::job_table::Register;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::Incarnation;
-use peer_replication::text::label::{LABEL_FORM, is_label};
-use peer_replication::text::size::{TIME_FORM, parse_time_ms};
 use peer_replication::text::wall_time::rfc3339;
+use peer_replication::text::{LABEL_FORM, TIME_FORM, is_label, parse_time_ms};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;

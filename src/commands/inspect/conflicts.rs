@@ -7,11 +7,11 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::record::JobRecord;
-use peer_replication::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
+use peer_cluster::access::Role;
+use peer_cluster::job_table::JobRecord;
+use peer_replication::apply::{Conflict, ConflictList, RowDisplay, TargetInspection};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -171,7 +171,7 @@ pub(crate) fn value_text(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::apply::conflict::SourceChange;
+    use peer_replication::apply::SourceChange;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! `explain`: prints the page for an error code. The pages are built in, so neither a network nor this repository is needed.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_cluster::access::Role;
+use peer_replication::diagnostic::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

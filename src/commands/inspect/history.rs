@@ -8,13 +8,12 @@ use std::fmt::Write;
 
 use clap::Args;
 use futures_util::future::join_all;
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::task_report::TaskReport;
+use peer_cluster::access::Role;
 use peer_cluster::job_table::versions::{ConcurrentSpec, ExplainedEvent, concurrent, explain_events};
+use peer_cluster::job_table::{JobRecord, TaskReport};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_cluster::health::evaluation::{ComparisonState, JobHealth};
-use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
+use peer_cluster::health::{Desired, JobPhase, JobSummary};
+use peer_cluster::job_table::VerifyBrief;
 use peer_cluster::job_table::merge::EffectiveState;
-use peer_cluster::job_table::task_report::VerifyBrief;
 use peer_cluster::membership::member::with_names;
 use peer_replication::diagnostic::redactable::Redactable;
 use serde::{Deserialize, Serialize};

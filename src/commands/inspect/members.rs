@@ -5,10 +5,9 @@ use std::fmt::Write;
 
 use clap::Args;
 use itertools::Itertools;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_cluster::membership::member::{Member, MemberState, TaskCounts};
-use peer_cluster::membership::path::LinkPath;
-use peer_cluster::membership::seed_contacts::UnreachedSeed;
+use peer_cluster::membership::{LinkPath, UnreachedSeed};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -8,20 +8,17 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_cluster::access::audit::AuditEntry;
-use peer_cluster::access::role::Role;
-use peer_cluster::alert::incident::Incident;
-use peer_cluster::alert::settings::AlertPolicy;
-use peer_cluster::cutover::state::Cutover;
+use peer_cluster::access::{AuditEntry, Role};
+use peer_cluster::alert::{AlertPolicy, Incident};
+use peer_cluster::cutover::Cutover;
 use peer_cluster::health::evaluation::{Attention, HealthContext, JobSituation};
-use peer_cluster::health::stages::JobStages;
-use peer_cluster::health::summary::JobSummary;
+use peer_cluster::health::{JobStages, JobSummary};
 use peer_cluster::membership::member::{find, with_names};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use peer_replication::stream::retention::BinlogReport;
-use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::JobPattern;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

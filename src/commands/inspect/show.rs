@@ -1,7 +1,7 @@
 //! `show`: prints a job's current text, which can be edited and submitted again.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_replication::ids::JobName;
 use peer_replication::job::job_file::JobFile;
 use serde::{Deserialize, Serialize};

@@ -2,15 +2,14 @@
 
 use std::fmt::Write;
 
-use peer_cluster::health::summary::JobPhase;
-use peer_cluster::job_table::task_report::RetryReport;
-use peer_replication::apply::commit_sizes::Sizes;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::job::status::{ErrorReport, PreparedStatus, TableProgress};
-use peer_replication::stream::resync_step::ResyncCounts;
+use peer_cluster::health::JobPhase;
+use peer_cluster::job_table::RetryReport;
+use peer_replication::apply::Sizes;
+use peer_replication::diagnostic::Disposition;
+use peer_replication::job::{ErrorReport, PreparedStatus, TableProgress};
+use peer_replication::stream::ResyncCounts;
 use peer_replication::stream::retention::BinlogReport;
-use peer_replication::verify::continuous::ContinuousReport;
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::verify::{ContinuousReport, Verdict};
 use peer_schema::printable::shortened;
 
 use crate::commands::ResponseText;
@@ -550,14 +549,12 @@ fn mean(sizes: Sizes) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_cluster::health::summary::Desired;
+    use peer_cluster::health::Desired;
     use peer_flow::error::FlowError;
-    use peer_replication::apply::commit_sizes::RecentCommits;
-    use peer_replication::apply::row_by_row::{Reason, RowByRow};
-    use peer_replication::diagnostic::error_code::ErrorCode;
-    use peer_replication::diagnostic::fault::{Fault, Faults};
-    use peer_replication::job::status::{CopySuspension, LargeTransaction, SinkStatus};
-    use peer_replication::verify::continuous::PassResult;
+    use peer_replication::apply::{Reason, RecentCommits, RowByRow};
+    use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+    use peer_replication::job::{CopySuspension, LargeTransaction, SinkStatus};
+    use peer_replication::verify::PassResult;
 
     use super::*;
     use crate::commands::inspect::status::headline::tests::{error, retry};
@@ -642,7 +639,7 @@ mod tests {
     fn repeated_and_resolved_errors_are_summarized() {
         let error = ErrorReport {
             class: Disposition::Replace,
-            repeated: Some(peer_replication::job::status::ErrorRepetition {
+            repeated: Some(peer_replication::job::ErrorRepetition {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),
             }),

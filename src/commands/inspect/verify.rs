@@ -7,18 +7,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::record::JobRecord;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_cluster::access::Role;
+use peer_cluster::job_table::JobRecord;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::verify::report::{
-    ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,
-    VerifyRequest,
+use peer_replication::job::JobSpec;
+use peer_replication::verify::{
+    ColumnDifference, DifferenceKind, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult,
+    Verdict, VerifyReport, VerifyRequest,
 };
-use peer_replication::verify::suspects::DifferenceKind;
-use peer_replication::verify::verdict::Verdict;
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `version`: the version and identity of a peer. The command line reports its own version without a peer.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

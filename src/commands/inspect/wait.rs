@@ -7,14 +7,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_cluster::health::summary::JobPhase;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_cluster::access::Role;
+use peer_cluster::health::JobPhase;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::Task;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::Task;
+use peer_replication::stream::TransactionSet;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::time::{Instant, sleep};

@@ -8,13 +8,12 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::OptionFuture;
 use itertools::Itertools;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_cluster::check::cluster::needs_login;
 use peer_replication::check::finding::Severity;
-use peer_replication::check::report::{CheckLine, Checks};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Faults;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{CheckLine, Checks};
+use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::job::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -247,8 +246,8 @@ fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, wid
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::check::Side;
     use peer_replication::check::finding::Check;
-    use peer_replication::check::report::Side;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_replication::check::grants::{AccountGrants, GrantRequirement, JobGrants};
+use peer_cluster::access::Role;
+use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -9,17 +9,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::database_group::{DatabaseGroup, unknown_group};
-use peer_cluster::job_table::register::Register;
+use peer_cluster::access::Role;
+use peer_cluster::job_table::{DatabaseGroup, Register, unknown_group};
 use peer_flow::login::secrets;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::Incarnation;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;

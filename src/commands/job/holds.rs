@@ -3,15 +3,14 @@
 //! A job runs when it has no holds. `pause` and `stop` add a hold, and `resume` removes the holds that operators added.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_cluster::health::summary::Desired;
+use peer_cluster::access::Role;
+use peer_cluster::health::Desired;
 use peer_cluster::job_table::operations::OperationError;
-use peer_cluster::job_table::record::{HoldKind, JobRecord};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::job_table::{HoldKind, JobRecord};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
-use peer_replication::ownership::fence::FenceRow;
-use peer_replication::scope::job_scope::LOST_PROGRESS;
+use peer_replication::ownership::FenceRow;
+use peer_replication::scope::LOST_PROGRESS;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

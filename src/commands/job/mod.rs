@@ -10,7 +10,7 @@ pub(crate) mod purge;
 pub(crate) mod resolve;
 pub(crate) mod resync;
 pub(crate) mod revert;
-pub mod rule_update;
+mod rule_update;
 pub(crate) mod set;
 pub(crate) mod skip;
 pub mod submit;

@@ -5,16 +5,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, effective};
-use peer_cluster::job_table::record::JobRecord;
+use peer_cluster::placement::JobRankings;
 use peer_cluster::placement::ranking::Outcome;
-use peer_cluster::placement::summary::JobRankings;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::job::spec::{ChosenPeer, SinkSpec, Task};
+use peer_replication::job::{ChosenPeer, SinkSpec, Task};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -8,20 +8,18 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::OptionFuture;
-use peer_cluster::access::role::Role;
-use peer_cluster::health::summary::JobSummary;
+use peer_cluster::access::Role;
+use peer_cluster::health::JobSummary;
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, with_resyncs};
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::placement::summary::JobRankings;
+use peer_cluster::placement::JobRankings;
 use peer_replication::check::finding::{Finding, Severity, faults};
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::check::report::{CheckLine, Checks};
-use peer_replication::check::table_plan::{ColumnPlan, TablePlan};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{CheckLine, Checks, ColumnPlan, TablePlan};
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::job::JobSpec;
 use peer_replication::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
-use peer_replication::scope::job_scope::ScopeEffect;
+use peer_replication::scope::ScopeEffect;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -520,10 +518,10 @@ pub(crate) fn json_of(spec: &JobSpec) -> Value {
 mod tests {
     use std::sync::Arc;
 
+    use peer_cluster::job_table::Claim;
     use peer_cluster::job_table::operations::{self, Actor, WriteResult};
-    use peer_cluster::job_table::record::Claim;
     use peer_cluster::membership::member::{Member, MemberState};
-    use peer_cluster::placement::summary::VerdictTotals;
+    use peer_cluster::placement::VerdictTotals;
     use peer_replication::check::finding::Check;
     use peer_replication::ids::{Epoch, JobInstanceId, JobName, NodeId};
 

@@ -1,7 +1,7 @@
 //! `purge`: deletes a job and its progress, in the job table and on the target.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_replication::ids::JobName;
 use peer_replication::job::pair;
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,13 @@
 //! `resolve`: resolves the conflict that paused a job, without changing the job's policy.
 
 use clap::{Args, ValueEnum};
-use peer_cluster::access::role::Role;
-use peer_cluster::job_table::register::Register;
-use peer_replication::apply::conflict::{ConflictKind, OnConflict};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::Role;
+use peer_cluster::job_table::Register;
+use peer_replication::apply::{ConflictKind, OnConflict};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
-use peer_replication::job::resolve_request::ResolveRequest;
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::job::ResolveRequest;
+use peer_replication::stream::TransactionId;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -4,13 +4,12 @@
 //! which requests it has completed (`peer_replication::scope::job_scope`).
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_cluster::access::Role;
+use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 use peer_replication::scope::selection::choose_one;
-use peer_replication::verify::report::Repair;
+use peer_replication::verify::Repair;
 use peer_schema::sql::name::TableName;
 use serde::de::{Error, IntoDeserializer};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

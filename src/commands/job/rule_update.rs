@@ -1,11 +1,9 @@
 //! Refuses changes to table rules that a job cannot apply safely.
 
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::job_scope::{JobScope, ScopeEffect};
-use peer_replication::scope::selector::TableSelector;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::JobSpec;
+use peer_replication::scope::{JobScope, ScopeEffect, TableSelector};
 use peer_schema::sql::name::TableName;
 
 /// Returns a fault if a table's rule cannot change from `before` to `next`. `tables` are the tables of `next`.

@@ -1,7 +1,7 @@
 //! `set`: creates a new version of a job with changed settings.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
+use peer_cluster::access::Role;
 use peer_replication::ids::JobName;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

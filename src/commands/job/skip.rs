@@ -1,12 +1,11 @@
 //! `skip`: skips one source transaction that cannot or must not be applied.
 
 use clap::Args;
-use peer_cluster::access::role::Role;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_cluster::access::Role;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 use peer_replication::job::skip::REASON_CHARS_MAX;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::stream::{TransactionId, TransactionSet};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use clap::Args;
 use itertools::Itertools;
-use peer_cluster::access::role::Role;
-use peer_cluster::cutover::state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
-use peer_cluster::job_table::record::JobRecord;
-use peer_cluster::job_table::register::Register;
+use peer_cluster::access::Role;
+use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
+use peer_cluster::job_table::{JobRecord, Register};
 use peer_replication::cutover::failback::failback;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::diagnostic::{Fault, Faults};
 use peer_replication::ids::JobName;
-use peer_replication::job::spec::{StartPoint, Task};
+use peer_replication::job::{StartPoint, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::cutover::readiness;

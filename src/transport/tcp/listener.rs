@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_cluster::membership::path::LinkPath;
+use peer_cluster::membership::LinkPath;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

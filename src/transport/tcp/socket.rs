@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use parking_lot::{Mutex, RwLock};
-use peer_cluster::membership::path::LinkPath;
+use peer_cluster::membership::LinkPath;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Connection, UdpPoller};
 use tokio::sync::{Notify, mpsc};

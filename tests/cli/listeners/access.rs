@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer_cluster::health::summary::JobPhase;
+use peer_cluster::health::JobPhase;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

@@ -28,24 +28,19 @@ use peer::commands::target::TargetView;
 use peer::commands::{Command, CommandResponse, CommandRunner, ResponseFuture};
 use peer::config::job::parse_job;
 use peer::config::job_set::parse_settings;
-use peer_cluster::access::audit::AuditEntry;
-use peer_cluster::access::caller::Caller;
-use peer_cluster::access::role::Role;
-use peer_cluster::access::token::TokenRefusal;
+use peer_cluster::access::{AuditEntry, Caller, Role, TokenRefusal};
 use peer_cluster::health::evaluation::JobHealth;
-use peer_cluster::health::summary::{Desired, JobPhase};
+use peer_cluster::health::{Desired, JobPhase};
 use peer_cluster::membership::member::TaskCounts;
-use peer_cluster::placement::summary::VerdictTotals;
+use peer_cluster::placement::VerdictTotals;
 use peer_cluster::supervision::Readiness;
-use peer_replication::apply::conflict::{Conflict, ConflictList, RowDisplay, SourceChange};
+use peer_replication::apply::{Conflict, ConflictList, RowDisplay, SourceChange};
 use peer_replication::check::finding::{Check, Severity};
-use peer_replication::check::report::{CheckLine, Checks, Side};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::{Fault, Faults};
+use peer_replication::check::{CheckLine, Checks, Side};
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault, Faults};
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::status::{ErrorReport, SinkStatus, TableProgress};
-use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::job::{ErrorReport, SinkStatus, TableProgress};
+use peer_replication::text::JobPattern;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
 pub struct ScriptedCluster {

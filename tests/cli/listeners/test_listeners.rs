@@ -8,7 +8,7 @@ use peer::api::connection::ListenSocket;
 use peer::api::local_callers::LocalCallers;
 use peer::api::{http, shell};
 use peer::commands::CommandRunner;
-use peer_cluster::health::summary::JobPhase;
+use peer_cluster::health::JobPhase;
 use peer_flow::metrics::Metrics;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use peer_cluster::job_table::record::Claim;
-use peer_cluster::ownership::nomination_event::NominationEvent;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_cluster::job_table::Claim;
+use peer_cluster::ownership::NominationEvent;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::Epoch;
 
 use super::target::{Mutation, Outcome, Session};

@@ -32,7 +32,7 @@ mod world;
 
 use std::time::Instant;
 
-use peer_cluster::ownership::announced_restart::ANNOUNCED;
+use peer_cluster::ownership::ANNOUNCED;
 
 use target::{Mutation, Violation};
 use world::World;

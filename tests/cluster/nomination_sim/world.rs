@@ -5,12 +5,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use peer_cluster::job_table::record::Claim;
-use peer_cluster::ownership::announced_restart::ANNOUNCED;
-use peer_cluster::ownership::first_sync::FirstSync;
-use peer_cluster::ownership::nomination::{Nomination, PROTECTION};
-use peer_cluster::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_cluster::job_table::Claim;
+use peer_cluster::ownership::{ANNOUNCED, FirstSync, Nomination, NominationEffect, NominationEvent, NominationPhase, PROTECTION};
+use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::{Epoch, NodeId};
 
 use super::flows::{Flow, Packet};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 
 use crate::combinations::model::TableModel;
 use crate::combinations::oracle::OWN;

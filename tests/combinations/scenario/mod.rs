@@ -9,7 +9,7 @@ mod schema_changes;
 mod stop;
 mod writes;
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 
 use crate::combinations::operator::Operator;
 use crate::combinations::oracle::{Comparison, OWN};

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
-use peer_schema::definition::collation::collation_name;
+use peer_schema::definition::collation_name;
 
 use crate::support::servers::{self, Server, servers};
 use cases::Case;

@@ -8,15 +8,11 @@ use std::collections::BTreeMap;
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromValue, Queryable};
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::collation::SqlCollation;
 use peer_schema::definition::compare::{Discrepancy, differences};
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::printed::escape_non_utf8;
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::session::DdlSession;
-use peer_schema::definition::translate::for_target;
-use peer_schema::definition::{StatementContext, TableDefinition, Unsupported};
+use peer_schema::definition::{
+    ChangeIntent, DdlSession, ServerVersion, SqlCollation, StatementContext, TableChange, TableDefinition, Unsupported,
+    escape_non_utf8, for_target,
+};
 use peer_schema::sql::name::TableName;
 
 use super::cases::{Case, Statement};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::job::kafka::spec::{ContextHeaders, RecordSpec};
 use peer_replication::job::kafka::topic::TopicTemplate;
+use peer_replication::job::kafka::{ContextHeaders, RecordSpec};
 use peer_schema::sql::name::TableName;
 
 use super::comparison::{TextRecord, members};

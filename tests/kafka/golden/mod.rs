@@ -11,13 +11,10 @@ pub mod input;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peer_kafka::format::encoder::Encoder;
-use peer_kafka::format::error::FormatError;
-use peer_kafka::format::record::{ChunkPosition, Record, RecordSource, SchemaEvent};
-use peer_replication::job::kafka::spec::{RecordFormat, RecordSpec};
-use peer_replication::stream::schema_change::DdlKind;
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_kafka::format::{ChunkPosition, Encoder, FormatError, Record, RecordSource, SchemaEvent};
+use peer_replication::job::kafka::{RecordFormat, RecordSpec};
+use peer_replication::stream::{DdlKind, TransactionId};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use comparison::{TextRecord, compare, members};
 use file::GoldenFile;

@@ -11,11 +11,9 @@ use regex::Regex;
 use serde_json::Value;
 
 use crate::replication::fidelity::case::{Case, Mode, Verdict, Write};
-use crate::support::accounts;
 use crate::support::cluster::TestCluster;
-use crate::support::compare;
 use crate::support::servers::{Dialect, Server, servers};
-use crate::support::wait;
+use crate::support::{accounts, compare, wait};
 
 /// All cases of a way, on a busy machine: each of some hundred schema changes restarts the stream.
 const LIMIT: Duration = Duration::from_secs(400);

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use peer_replication::ids::{JobName, NodeId};
-use peer_replication::serialization::default_value::is_default;
-use peer_replication::text::label::is_label;
+use peer_replication::serialization::is_default;
+use peer_replication::text::is_label;
 use peer_schema::printable::one_line;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 //! command.
 
 use peer_replication::ids::JobName;
-use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::JobPattern;
 
 use crate::access::provenance::Provenance;
 use crate::access::role::Role;
@@ -66,7 +66,7 @@ impl Caller {
         &self.name
     }
 
-    pub fn origin(&self) -> &str {
+    pub(crate) fn origin(&self) -> &str {
         &self.origin
     }
 

@@ -1,8 +1,7 @@
 //! A member with a stolen key sends arbitrary access records. After the steps for a compromised machine in
 //! docs/operations/security.md, nothing that it sent grants access.
 
-use peer_replication::text::job_pattern::JobPattern;
-use peer_replication::text::label::Label;
+use peer_replication::text::{JobPattern, Label};
 use peer_schema::stable_hash::hex256;
 use proptest::prelude::*;
 use proptest::sample::select;

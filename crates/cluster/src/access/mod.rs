@@ -1,12 +1,20 @@
 //! Access control: roles, callers, tokens and the audit log.
 
-pub mod audit;
-pub mod caller;
+mod audit;
+mod caller;
 #[cfg(test)]
 mod hostile_member_tests;
-pub mod provenance;
-pub mod revocation;
-pub mod role;
-pub mod row_ownership;
-pub mod token;
+pub(crate) mod provenance;
+pub(crate) mod revocation;
+mod role;
+mod row_ownership;
+pub(crate) mod token;
 mod valid_entries;
+
+pub use audit::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED, admit_records};
+pub use caller::Caller;
+pub use provenance::{Introducer, Provenance};
+pub use revocation::RevocationList;
+pub use role::Role;
+pub use row_ownership::ExistingRows;
+pub use token::{NewToken, TOKEN_PREFIX, TokenError, TokenNote, TokenRecord, TokenRefusal, TokenTable};

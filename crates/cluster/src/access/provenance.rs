@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use peer_replication::text::label::Label;
+use peer_replication::text::Label;
 use serde::{Deserialize, Serialize};
 
 /// Bounds the size of a record. A record usually passes through one or two peers, and through one more each time that all the
@@ -60,17 +60,17 @@ impl Provenance {
         &self.0
     }
 
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Appends the introducers of `later`. Returns `None` if they do not fit; a record that grants access must then be refused.
-    pub fn followed_by(&self, later: &Self) -> Option<Self> {
+    pub(crate) fn followed_by(&self, later: &Self) -> Option<Self> {
         self.chain(later).try_into().ok()
     }
 
     /// Appends the introducers of `later`, and drops the earliest ones if they do not all fit.
-    pub fn ending_with(&self, later: &Self) -> Self {
+    pub(crate) fn ending_with(&self, later: &Self) -> Self {
         let mut all = self.chain(later);
         Self(all.split_off(all.len().saturating_sub(INTRODUCERS_MAX)))
     }

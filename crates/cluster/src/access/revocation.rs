@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use itertools::Itertools;
 use peer_replication::ids::NodeId;
-use peer_replication::text::label::Label;
+use peer_replication::text::Label;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@
 //! checks this whenever it takes on a table, which may be long after the job was submitted. A job that waives the check may meet
 //! rows that no job owns, and so may every job that later shares a table with it.
 
-use peer_replication::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
+use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, StartPoint};
 
 /// What a job does with a target table that has rows of its own. A variant holds the setting that is responsible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

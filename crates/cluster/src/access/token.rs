@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::text::job_pattern::JobPattern;
-use peer_replication::text::label::Label;
+use peer_replication::text::{JobPattern, Label};
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +19,7 @@ use crate::access::valid_entries;
 /// Prefix of every token, so that people and secret scanners can recognize one.
 pub const TOKEN_PREFIX: &str = "peer_";
 /// Maximum number of tokens, including removed ones, up to which a command can add one.
-pub const TOKENS_MAX: usize = 1000;
+pub(crate) const TOKENS_MAX: usize = 1000;
 /// Peers exchange the whole table in one message of at most 1 MiB. The table never exceeds this size, so a hostile member cannot
 /// stop removals from propagating.
 const TABLE_BYTES_MAX: usize = 700 << 10;

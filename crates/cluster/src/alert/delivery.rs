@@ -3,7 +3,7 @@
 //! A receipt is stored with the incident after the receiver has accepted a notification. If a peer dies after sending but before
 //! storing the receipt, another peer sends the notification again. Delivery is therefore at least once.
 
-use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::JobPattern;
 use peer_schema::stable_hash::hash64;
 use serde::{Deserialize, Serialize};
 

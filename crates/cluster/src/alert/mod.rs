@@ -2,12 +2,22 @@
 //!
 //! Settings, incidents and receipts are registers of the job table. `alerting` measures and sends.
 
-pub mod delivery;
-pub mod evaluator;
-pub mod health;
-pub mod incident;
-pub mod notification;
-pub mod open_findings;
-pub mod rule;
-pub mod settings;
-pub mod subject;
+pub(crate) mod delivery;
+mod evaluator;
+mod health;
+pub(crate) mod incident;
+mod notification;
+pub(crate) mod open_findings;
+pub(crate) mod rule;
+pub(crate) mod settings;
+pub(crate) mod subject;
+
+pub use delivery::{AlertEvent, AlertFilter, DeliveryReceipt};
+pub use evaluator::{AlertEvaluator, AlertReading, AlertReadings};
+pub use health::{ClusterHealth, PeerHealth, ReceiverHealth};
+pub use incident::{Incident, IncidentDismissal};
+pub use notification::{AlertNotification, NOTIFICATION_FIELDS, fill_template};
+pub use open_findings::OpenFindings;
+pub use rule::AlertRule;
+pub use settings::{AlertPolicy, AlertSettingChange, AlertSettings};
+pub use subject::AlertSubject;

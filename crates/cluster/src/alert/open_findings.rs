@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::scope::job_scope::{ALL_TABLES, JobScope};
-use peer_replication::verify::report::VerifyReport;
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::scope::{ALL_TABLES, JobScope};
+use peer_replication::verify::{Verdict, VerifyReport};
 use serde::{Deserialize, Serialize};
 
 use crate::job_table::register::Register;
@@ -110,7 +109,7 @@ impl Register for OpenFindings {
 #[cfg(test)]
 mod tests {
     use peer_replication::scope::selection::Selection;
-    use peer_replication::verify::report::TableResult;
+    use peer_replication::verify::TableResult;
 
     use super::*;
 

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::stream::retention;
-use peer_replication::text::size::format_time;
+use peer_replication::text::format_time;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::subject::AlertSubject;
@@ -117,7 +117,7 @@ impl AlertRule {
         format!("{subject} {trouble}{code}. {}.", self.advice(subject))
     }
 
-    pub fn advice(self, subject: &AlertSubject) -> String {
+    pub(crate) fn advice(self, subject: &AlertSubject) -> String {
         match (self, subject) {
             (Self::Conflict, job) => format!("Run `peer conflicts {job}`"),
             (Self::Verify, job) => format!("Run `peer verify {job}`"),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peer_replication::ids::JobName;
-use peer_replication::text::size::format_time;
+use peer_replication::text::format_time;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::rule::AlertRule;
@@ -124,7 +124,7 @@ impl AlertPolicy {
     }
 
     /// Whether an operator has set the threshold in force, or has turned the rule off.
-    pub fn is_set(&self, subject: &AlertSubject, rule: AlertRule) -> bool {
+    pub(crate) fn is_set(&self, subject: &AlertSubject, rule: AlertRule) -> bool {
         self.inherited(subject)
             .any(|settings| settings.thresholds_ms.contains_key(rule.as_str()))
     }

@@ -1,7 +1,7 @@
 //! The subject that an incident, a threshold or a mute applies to.
 
 use peer_replication::ids::JobName;
-use peer_replication::text::job_pattern::JobPattern;
+use peer_replication::text::JobPattern;
 use serde::{Deserialize, Serialize};
 
 /// A subject is written as `*`, `orders`, `peer:bj-1`, `token:ci` or `profile:batch`.

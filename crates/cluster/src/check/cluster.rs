@@ -3,11 +3,11 @@
 //! Pure; fed by `actors::requests::check` with the roster and the peers' reports.
 
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::{ClockReading, Side};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::{ClockReading, Side};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use peer_replication::redactable;
 
 use crate::placement::ranking::Ranking;

@@ -1,4 +1,6 @@
 //! The checks of `peer check` that concern the peers and the other jobs.
 
 pub mod cluster;
-pub mod other_jobs;
+mod other_jobs;
+
+pub use other_jobs::{PrecedingJobs, guard_context, other_job};

@@ -1,10 +1,10 @@
 //! Collects from the job table what the checks for circular replication need to know about the other jobs.
 
+use peer_replication::check::GuardContext;
 use peer_replication::check::circular::{OtherJob, finding, likely_tables, rings, sources};
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::guard_context::GuardContext;
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::JobSpec;
 use serde::Deserialize;
 use serde_json::Value;
 

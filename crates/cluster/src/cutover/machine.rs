@@ -3,7 +3,7 @@
 //! Every step can be repeated, and two peers may work on one cut-over at once. A failure before the decision aborts the cut-over.
 //! After the decision, the cut-over cannot be rolled back, so each step is retried until it succeeds.
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 
 use crate::cutover::state::{CutoverOptions, CutoverPhase};
 

@@ -1,6 +1,9 @@
 //! The state machine of a cutover, which any peer can resume (docs/algorithms/cutover.md).
 
-pub mod machine;
+mod machine;
 #[cfg(test)]
 mod simulation_tests;
-pub mod state;
+pub(crate) mod state;
+
+pub use machine::{CutoverStep, StepOutcome};
+pub use state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};

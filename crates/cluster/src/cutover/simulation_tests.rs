@@ -3,10 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
-use peer_replication::cutover::server_command::CutoverParams;
+use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use peer_replication::ids::{Incarnation, JobName, NodeId};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::hash64;
 
 use crate::cutover::machine::{CutoverStep, StepOutcome};

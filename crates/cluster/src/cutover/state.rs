@@ -3,13 +3,12 @@
 //! The register does not decide whether the cut-over commits. That is decided by a row on the source
 //! (docs/algorithms/cutover.md).
 
-use peer_replication::cutover::server_command::{CutoverParams, ServerCommand, ServerObject, SourceViolation};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::cutover::{CutoverParams, ServerCommand, ServerObject, SourceViolation};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName, NodeId};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::JobSpec;
+use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,8 @@
 //! Leader election for users' programs (docs/guides/leader-election.md). Jobs do not use it, because they rely on the fence on
 //! their target.
 
-pub mod paxos;
-pub mod queue;
+mod paxos;
+mod queue;
+
+pub use paxos::{Ballot, PaxosAcceptor, PaxosValue, Proposal, Votes, is_accepted, next_value};
+pub use queue::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};

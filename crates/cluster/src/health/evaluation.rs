@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peer_replication::cutover::server_command::SourceViolation;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::stream::lag::BEHIND_MS;
+use peer_replication::cutover::SourceViolation;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::stream::BEHIND_MS;
 use peer_replication::text::wall_time::parse_rfc3339;
-use peer_replication::verify::verdict::Verdict;
+use peer_replication::verify::Verdict;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::incident::Incident;

@@ -1,7 +1,7 @@
 //! Table-driven tests of job health.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::status::ErrorReport;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::ErrorReport;
 use peer_replication::stream::retention::BinlogReport;
 use serde_json::{Value, json};
 

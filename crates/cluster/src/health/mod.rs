@@ -3,10 +3,14 @@
 //! `summary` collects the facts and `evaluation::evaluate` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 
 pub mod evaluation;
-pub mod observed_lags;
-pub mod stages;
-pub mod summary;
+mod observed_lags;
+mod stages;
+pub(crate) mod summary;
 pub mod timeline;
 
 #[cfg(test)]
 mod evaluation_tests;
+
+pub use observed_lags::ObservedLags;
+pub use stages::{Bottleneck, JobStages, StageBacklog};
+pub use summary::{Desired, JobPhase, JobSummary};

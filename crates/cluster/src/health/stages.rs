@@ -3,10 +3,9 @@
 //!
 //! Computed by `peer status` from the reports of both tasks. The reports are up to a second apart, so the counts are approximate.
 
-use peer_replication::job::status::{SinkPhase, SinkStatus, SourceStatus};
-use peer_replication::link::wait_clock::WaitTime;
-use peer_replication::stream::lag::BEHIND_MS;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::{SinkPhase, SinkStatus, SourceStatus};
+use peer_replication::link::WaitTime;
+use peer_replication::stream::{BEHIND_MS, TransactionSet};
 use serde::{Deserialize, Serialize};
 
 /// A stage counts as a bottleneck if changes wait for it at least this percentage of the time.
@@ -119,7 +118,7 @@ impl JobStages {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::job::status::SenderWaitTimes;
+    use peer_replication::job::SenderWaitTimes;
 
     use super::*;
 

@@ -1,7 +1,6 @@
 //! The facts about one job: its record, its claim and what its sink reports. A job's state and lag are derived here and nowhere else.
 
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::{ErrorReport, SinkPhase};
+use peer_replication::job::{ErrorReport, JobSpec, SinkPhase};
 use peer_replication::stream::retention::BinlogReport;
 use serde::{Deserialize, Serialize};
 
@@ -24,9 +23,9 @@ pub struct JobSummary<'a> {
     brief: Option<TaskBrief>,
     observed: Option<&'a ObservedLags>,
     /// Binlog state. Gossip does not carry it, so it is `None` unless [`Self::with_report`] was called.
-    pub binlog: Option<BinlogReport>,
+    pub(crate) binlog: Option<BinlogReport>,
     /// Whether a peer has failed to run the sink task and will retry. Like `binlog`, this is set only by [`Self::with_report`].
-    pub is_retrying: bool,
+    pub(crate) is_retrying: bool,
 }
 
 impl<'a> JobSummary<'a> {
@@ -158,7 +157,7 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Returns the hold that explains the phase. The strongest kind wins, then a hold caused by an error, then the oldest.
-    pub fn hold(&self) -> Option<&'a Hold> {
+    pub(crate) fn hold(&self) -> Option<&'a Hold> {
         let holds = self.record.holds.values();
         holds.min_by_key(|hold| (&hold.kind, hold.cause.is_none(), &hold.at))
     }

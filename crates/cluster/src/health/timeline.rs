@@ -73,12 +73,12 @@ impl Timeline {
     }
 
     /// Returns for how long the job has been clearly behind; `None` if it is not.
-    pub fn lagging_duration(&self, now: Duration) -> Option<Duration> {
+    pub(crate) fn lagging_duration(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.behind_since?))
     }
 
     /// Returns for how long the job has been stalled; `None` if it is not.
-    pub fn stalled_for(&self, now: Duration) -> Option<Duration> {
+    pub(crate) fn stalled_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.stalled_since?))
     }
 

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::GROUP_PREFIX;
 use serde::{Deserialize, Serialize};

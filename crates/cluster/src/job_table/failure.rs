@@ -5,8 +5,8 @@
 //! are separated by a partition, and each peer measures the time window with its own wall clock.
 
 use peer_replication::ids::{Incarnation, NodeId};
-use peer_replication::job::status::ErrorReport;
-use peer_replication::serialization::stored_json::Extra;
+use peer_replication::job::ErrorReport;
+use peer_replication::serialization::Extra;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of moves stored per job, at about 400 bytes each. `reschedule.attempts` in a job file may be at most half this
@@ -42,10 +42,10 @@ pub struct RunId {
 }
 
 /// The `reason` of the hold that pauses a job at a conflict.
-pub const CONFLICT_REASON: &str = "conflict";
+pub(crate) const CONFLICT_REASON: &str = "conflict";
 
 /// The `reason` of the hold that pauses a job before a schema change.
-pub const SCHEMA_CHANGE_REASON: &str = "schema change";
+pub(crate) const SCHEMA_CHANGE_REASON: &str = "schema change";
 
 /// The error that failed a job, and the run in which it occurred.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -103,8 +103,8 @@ fn truncate(text: &str, chars_max: usize) -> String {
 mod tests {
     use std::time::Duration;
 
-    use peer_replication::diagnostic::error_code::ErrorCode;
-    use peer_replication::job::policy::{Policy, ReschedulePolicy};
+    use peer_replication::diagnostic::ErrorCode;
+    use peer_replication::job::{Policy, ReschedulePolicy};
     use proptest::prelude::*;
 
     use super::*;

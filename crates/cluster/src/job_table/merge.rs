@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
-use peer_replication::job::skip;
-use peer_replication::job::spec::JobSpec;
 use peer_replication::job::update_plan::static_fields;
-use peer_replication::serialization::stored_json::{Extra, canonical_json};
+use peer_replication::job::{JobSpec, skip};
+use peer_replication::serialization::{Extra, canonical_json};
 use peer_schema::stable_hash::{hash64, hex256};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,14 +23,14 @@ use crate::job_table::failure::{MOVES_MAX, Move, RunId};
 use crate::job_table::record::{Claim, Dot, HistoryEntry, HoldKind, JobRecord, PastSpec, SpecEntry};
 
 /// Maximum number of history events per job, at about 150 bytes each. Trades record size against history length (a guess).
-pub const HISTORY_MAX: usize = 32;
+pub(crate) const HISTORY_MAX: usize = 32;
 
 /// Maximum number of replaced specs per job, enough to revert a day of bad edits (a guess). `job_table::versions` limits the size
 /// of each.
 pub const PAST_MAX: usize = 6;
 
 /// Name of the spec field that stores resync requests.
-pub const RESYNCS: &str = "resyncs";
+pub(crate) const RESYNCS: &str = "resyncs";
 
 /// Spec fields that do not affect which data is replicated. If concurrent edits differ only in these fields, the job keeps
 /// running. No resync request is lost, because `with_resyncs` combines those of all versions.
@@ -69,7 +68,7 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
 
 /// Copies from `earlier` the registers that outlive an incarnation. They are kept because a cut-over that blocks writes must
 /// finish even if its job is purged.
-pub fn with_persistent_fields(mut record: JobRecord, earlier: &JobRecord) -> JobRecord {
+pub(crate) fn with_persistent_fields(mut record: JobRecord, earlier: &JobRecord) -> JobRecord {
     let lasting = earlier.extra.iter().filter(|(field, _)| field.starts_with("cutover"));
     record.extra = merge_extra(
         &record.extra,
@@ -205,7 +204,7 @@ fn choose_spec(record: &JobRecord) -> Choice<'_> {
 }
 
 /// Whether all live specs replicate the same data, that is, differ only in `LIVE_FIELDS`.
-pub fn specs_agree(record: &JobRecord) -> bool {
+pub(crate) fn specs_agree(record: &JobRecord) -> bool {
     let mut meanings = record.spec.values().map(|entry| without_live_fields(&entry.spec));
     meanings.next().is_some_and(|first| meanings.all(|meaning| meaning == first))
 }
@@ -226,7 +225,7 @@ fn running_spec(record: &JobRecord) -> Option<&Dot> {
 }
 
 /// Returns the spec that runs, or would run if the job had no holds. Returns `None` while concurrent versions are unresolved.
-pub fn effective_spec(record: &JobRecord) -> Option<(&Dot, &SpecEntry)> {
+pub(crate) fn effective_spec(record: &JobRecord) -> Option<(&Dot, &SpecEntry)> {
     match choose_spec(record) {
         Choice::Agreed(dot) | Choice::Preferred(dot) => record.spec.get_key_value(dot),
         Choice::Undecided => None,
@@ -275,18 +274,23 @@ fn larger<'a, T: Serialize>(a: &'a T, b: &'a T) -> &'a T {
 }
 
 /// Merges two histories and keeps the most recent events, newest first.
-pub fn merge_history(a: &[HistoryEntry], b: &[HistoryEntry]) -> Vec<HistoryEntry> {
+pub(crate) fn merge_history(a: &[HistoryEntry], b: &[HistoryEntry]) -> Vec<HistoryEntry> {
     merge_newest(a, b, HISTORY_MAX, |entry| (entry.version, &entry.at, &entry.dot))
 }
 
 /// Merges two lists of replaced specs and returns the most recent entries, sorted newest first.
-pub fn merge_past(a: &[PastSpec], b: &[PastSpec]) -> Vec<PastSpec> {
+pub(crate) fn merge_past(a: &[PastSpec], b: &[PastSpec]) -> Vec<PastSpec> {
     merge_newest(a, b, PAST_MAX, |past| (past.version, &past.at, &past.dot))
 }
 
 /// Merges two lists, and returns the `max` distinct entries with the largest keys, largest first. The entries' JSON breaks ties,
 /// so that all peers keep the same entries.
-pub fn merge_newest<'a, T: Clone + Serialize, K: Ord>(a: &'a [T], b: &'a [T], max: usize, key: impl Fn(&'a T) -> K) -> Vec<T> {
+pub(crate) fn merge_newest<'a, T: Clone + Serialize, K: Ord>(
+    a: &'a [T],
+    b: &'a [T],
+    max: usize,
+    key: impl Fn(&'a T) -> K,
+) -> Vec<T> {
     let sorted: BTreeMap<_, _> = a
         .iter()
         .chain(b)
@@ -314,7 +318,7 @@ pub fn claim_order(a: &Claim, b: &Claim) -> Ordering {
 }
 
 /// Merges unknown fields. If both records have a field, the value with the greater JSON text wins.
-pub fn merge_extra(a: &Extra, b: &Extra) -> Extra {
+pub(crate) fn merge_extra(a: &Extra, b: &Extra) -> Extra {
     let mut joined = a.clone();
     for (key, value) in b {
         match joined.get(key) {

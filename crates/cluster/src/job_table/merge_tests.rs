@@ -1,8 +1,8 @@
 //! Property tests and scenario tests for merging job records.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::{Epoch, Incarnation, JobInstanceId, NodeId};
-use peer_replication::job::status::ErrorReport;
+use peer_replication::job::ErrorReport;
 use proptest::prelude::*;
 use serde_json::json;
 

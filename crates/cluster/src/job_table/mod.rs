@@ -1,11 +1,19 @@
 //! The replicated table of jobs: its records, the operations on them, and the rules for merging them.
 
-pub mod database_group;
-pub mod failure;
+pub(crate) mod database_group;
+pub(crate) mod failure;
 pub mod merge;
 pub mod operations;
-pub mod record;
-pub mod register;
+pub(crate) mod record;
+pub(crate) mod register;
 pub mod remedy_commands;
-pub mod task_report;
+pub(crate) mod task_report;
 pub mod versions;
+
+pub use database_group::{DatabaseGroup, unknown_group};
+pub use failure::{Cause, MOVES_MAX, Move, RunId};
+pub use record::{
+    Claim, Dot, FirstCommit, HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, MirroredFrom, PastSpec, SpecEntry,
+};
+pub use register::{Register, RegisterWrite};
+pub use task_report::{ERRORS_MAX, RetryReport, TaskBrief, TaskReport, VerifyBrief};

@@ -5,16 +5,14 @@
 //! timestamps are passed in as text.
 
 use itertools::Itertools;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName};
-use peer_replication::job::backlog;
-use peer_replication::job::setting::Setting;
 use peer_replication::job::skip::{self, REASON_CHARS_MAX, Skip};
-use peer_replication::job::spec::{ChosenPeer, Preferences, Task};
-use peer_replication::scope::job_scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
-use peer_replication::serialization::stored_json::Extra;
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::job::{ChosenPeer, Preferences, Setting, Task, backlog};
+use peer_replication::scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
+use peer_replication::serialization::Extra;
+use peer_replication::stream::TransactionId;
 use peer_schema::sql::name::TableName;
 use serde_json::{Map, Value};
 
@@ -52,7 +50,7 @@ impl Actor {
         }
     }
 
-    pub fn hold(&self, kind: HoldKind, reason: Redactable) -> Hold {
+    pub(crate) fn hold(&self, kind: HoldKind, reason: Redactable) -> Hold {
         Hold {
             kind,
             reason,
@@ -247,7 +245,7 @@ pub fn revert(record: &JobRecord, version: u64, actor: &mut Actor) -> Result<Wri
 }
 
 /// Makes `spec` the only live spec, and moves the replaced specs to `past`.
-pub fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, note: &str) -> WriteResult {
+pub(crate) fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, note: &str) -> WriteResult {
     if record.spec.len() == 1 && record.spec.values().all(|entry| entry.spec == spec) {
         return WriteResult::Unchanged;
     }
@@ -283,7 +281,7 @@ pub fn hide(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operatio
     add_hold(record, hold, actor)
 }
 
-pub fn add_hold(record: &JobRecord, new: Hold, actor: &mut Actor) -> Result<JobRecord, OperationError> {
+pub(crate) fn add_hold(record: &JobRecord, new: Hold, actor: &mut Actor) -> Result<JobRecord, OperationError> {
     let mut record = require_live(record)?;
     let dot = actor.dot(&mut record);
     record.holds.retain(|_, hold| {

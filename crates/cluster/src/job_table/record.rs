@@ -10,11 +10,9 @@ use std::fmt;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use peer_replication::job::skip::Skips;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::job::status::SinkStatus;
-use peer_replication::scope::job_scope::ALL_TABLES;
-use peer_replication::serialization::default_value::is_default;
-use peer_replication::serialization::stored_json::Extra;
+use peer_replication::job::{JobSpec, SinkStatus, Task};
+use peer_replication::scope::ALL_TABLES;
+use peer_replication::serialization::{Extra, is_default};
 use peer_schema::stable_hash::hash64;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -45,7 +43,7 @@ impl From<Dot> for String {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("dot `{found}` is not of the form `actor:counter`")]
-pub struct DotError {
+pub(crate) struct DotError {
     pub found: String,
 }
 
@@ -410,7 +408,7 @@ impl JobRecord {
     }
 
     /// Returns the version that last requested a resync of all tables, or 0.
-    pub fn last_full_resync(&self) -> u64 {
+    pub(crate) fn last_full_resync(&self) -> u64 {
         let requests = self
             .spec
             .values()
@@ -428,7 +426,7 @@ impl JobRecord {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::serialization::stored_json::canonical_json;
+    use peer_replication::serialization::canonical_json;
 
     use super::*;
 

@@ -5,8 +5,8 @@
 //! correctly and pass it on.
 
 use peer_replication::ids::{Incarnation, JobName};
-use peer_replication::job::resolve_request::ResolveRequest;
-use peer_replication::serialization::stored_json::Extra;
+use peer_replication::job::ResolveRequest;
+use peer_replication::serialization::Extra;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;

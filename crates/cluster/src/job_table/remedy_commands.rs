@@ -1,8 +1,7 @@
 //! Turns a [`Remedy`] into `peer` commands and into the sentence that quotes them, so the two always agree.
 
 use itertools::Itertools;
-use peer_replication::job::remedy::Remedy;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::{JobSpec, Remedy};
 use peer_replication::scope::selection::source_names;
 use peer_schema::sql::name::TableName;
 

@@ -5,9 +5,9 @@
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, Incarnation};
-use peer_replication::job::status::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
+use peer_replication::job::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
 use peer_replication::redactable;
-use peer_replication::serialization::default_value::is_default;
+use peer_replication::serialization::is_default;
 use peer_replication::stream::retention::BinlogReport;
 use serde::{Deserialize, Serialize};
 
@@ -158,8 +158,7 @@ fn truncate(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::diagnostic::disposition::Disposition;
-    use peer_replication::diagnostic::error_code::ErrorCode;
+    use peer_replication::diagnostic::{Disposition, ErrorCode};
 
     use super::*;
 

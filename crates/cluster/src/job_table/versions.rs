@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use peer_replication::job::spec_diff::differences;
-use peer_replication::serialization::stored_json::canonical_json;
+use peer_replication::serialization::canonical_json;
 use serde_json::Value;
 
 use crate::job_table::merge::effective_spec;
@@ -32,7 +32,7 @@ pub enum VersionError {
 }
 
 /// Converts the live specs to `PastSpec` entries, omitting those that are too large to keep.
-pub fn past_specs(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
+pub(crate) fn past_specs(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
     let fits = |entry: &&SpecEntry| canonical_json(&entry.spec).len() <= PAST_SPEC_BYTES_MAX;
     let kept = live.iter().filter(|(_, entry)| fits(entry));
     kept.map(|(dot, entry)| PastSpec {

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{Generation, NodeId};
-use peer_replication::secret::secret_inventory::SecretInventory;
+use peer_replication::secret::SecretInventory;
 use serde::{Deserialize, Serialize};
 
 /// A peer's attributes, keyed by full name, such as `node.datacenter`, `meta.rack` or `attr.kernel.name`.
@@ -35,7 +34,7 @@ pub struct TaskCounts {
 }
 
 impl TaskCounts {
-    pub fn total(self) -> u32 {
+    pub(crate) fn total(self) -> u32 {
         self.source.saturating_add(self.sink)
     }
 }

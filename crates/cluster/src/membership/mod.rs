@@ -1,6 +1,10 @@
 //! The members of a cluster, and how well this peer reaches each of them.
 
 pub mod member;
-pub mod path;
-pub mod seed_contacts;
-pub mod silence;
+mod path;
+mod seed_contacts;
+mod silence;
+
+pub use path::LinkPath;
+pub use seed_contacts::{SeedContacts, UnreachedSeed};
+pub use silence::LinkSilence;

@@ -11,25 +11,25 @@ pub const ANNOUNCED: Duration = Duration::from_secs(90);
 
 /// When the owner announced a restart; empty if no announcement is pending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AnnouncedRestart {
+pub(crate) struct AnnouncedRestart {
     at: Option<Duration>,
 }
 
 impl AnnouncedRestart {
     /// Records the owner's announcement. Returns false if it was already known.
-    pub fn announce(&mut self, now: Duration) -> bool {
+    pub(crate) fn announce(&mut self, now: Duration) -> bool {
         let is_new = self.at.is_none();
         self.at.get_or_insert(now);
         is_new
     }
 
     /// Clears the announcement, because the owner has returned or another peer now owns the sink.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.at = None;
     }
 
     /// Returns the time until which no other peer may take the sink; zero if there is no announcement.
-    pub fn until(self) -> Duration {
+    pub(crate) fn until(self) -> Duration {
         self.at.map_or(Duration::ZERO, |at| at + ANNOUNCED)
     }
 }

@@ -1,8 +1,14 @@
 //! Choosing the owner of a job's sink without a leader: nomination, retries, and a model of the fence.
 
-pub mod announced_restart;
-pub mod first_sync;
-pub mod nomination;
-pub mod nomination_event;
-pub mod nomination_pause;
-pub mod retry;
+mod announced_restart;
+mod first_sync;
+mod nomination;
+mod nomination_event;
+mod nomination_pause;
+pub(crate) mod retry;
+
+pub use announced_restart::ANNOUNCED;
+pub use first_sync::FirstSync;
+pub use nomination::{Nomination, PING_TIMEOUT, PROTECTION, TICK};
+pub use nomination_event::{NominationEffect, NominationEvent, NominationPhase};
+pub use retry::{PROBE_INTERVAL, RetryStatus};

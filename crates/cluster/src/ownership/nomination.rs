@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId};
 
@@ -24,16 +24,16 @@ use crate::ownership::retry::{Retry, RetryAction, RetryStatus};
 pub const PROTECTION: Duration = Duration::from_secs(3);
 /// The delay added for each position in the ranking, so that the highest-ranked candidate is usually the only peer that
 /// tries.
-pub const STAGGER: Duration = Duration::from_secs(1);
+pub(crate) const STAGGER: Duration = Duration::from_secs(1);
 /// Upper bound of the random part of a wait. It is less than `STAGGER`, so a higher-ranked peer always has the shorter wait.
-pub const JITTER: Duration = Duration::from_millis(300);
+pub(crate) const JITTER: Duration = Duration::from_millis(300);
 /// How long an owner has to answer a direct ping before another peer takes over. The value is a guess: twice a round trip between
 /// sites.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the actor must feed `Tick`.
 pub const TICK: Duration = Duration::from_millis(250);
 /// If a gossip tick or a `Tick` is delayed by more than this, the process was suspended and its view is stale.
-pub const LATE: Duration = Duration::from_secs(2);
+pub(crate) const LATE: Duration = Duration::from_secs(2);
 
 const _: () = assert!(JITTER.as_millis() < STAGGER.as_millis() && TICK.as_millis() < LATE.as_millis());
 

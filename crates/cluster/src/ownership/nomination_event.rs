@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId};
-use peer_replication::job::policy::Policy;
+use peer_replication::job::Policy;
 
 use crate::job_table::record::Claim;
 use crate::ownership::first_sync::FirstSync;

@@ -9,38 +9,38 @@ use peer_replication::ids::NodeId;
 
 /// The maximum time for which nominations are paused after a suspension. The pause ends earlier if every live peer sends
 /// `HEARTBEATS_MIN` heartbeats.
-pub const HOLD: Duration = Duration::from_secs(3);
+pub(crate) const HOLD: Duration = Duration::from_secs(3);
 const HEARTBEATS_MIN: u8 = 2;
 
 /// A pause in nominations after the process was suspended, which lasts until fresh gossip arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NominationPause {
+pub(crate) struct NominationPause {
     until: Duration,
     wanted: BTreeMap<NodeId, u8>,
 }
 
 impl NominationPause {
     /// Starts a pause that waits for heartbeats from the `live` peers.
-    pub fn new(live: &[NodeId], now: Duration) -> Self {
+    pub(crate) fn new(live: &[NodeId], now: Duration) -> Self {
         Self {
             until: now + HOLD,
             wanted: live.iter().map(|id| (id.clone(), 0)).collect(),
         }
     }
 
-    pub fn count_heartbeat(&mut self, id: &NodeId) {
+    pub(crate) fn count_heartbeat(&mut self, id: &NodeId) {
         if let Some(times) = self.wanted.get_mut(id) {
             *times = times.saturating_add(1);
         }
     }
 
     /// Whether every awaited peer has sent enough heartbeats to end the pause.
-    pub fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.wanted.values().all(|times| *times >= HEARTBEATS_MIN)
     }
 
     /// Whether the pause has timed out, even if some peers are still silent.
-    pub fn is_over(&self, now: Duration) -> bool {
+    pub(crate) fn is_over(&self, now: Duration) -> bool {
         now >= self.until
     }
 }

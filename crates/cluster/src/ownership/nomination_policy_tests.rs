@@ -1,6 +1,6 @@
 //! Tests of how nomination handles failures: the job's retry policy, the limit on moves, and the status that is reported.
 
-use peer_replication::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
+use peer_replication::job::{Policy, ReschedulePolicy, RestartPolicy};
 
 use super::*;
 

@@ -9,26 +9,26 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use peer_replication::backoff::Backoff;
-use peer_replication::job::policy::{Policy, RestartPolicy};
+use peer_replication::job::{Policy, RestartPolicy};
 
 /// How often an unavailable server is tried.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The initial period for which a peer avoids a task. Long enough for the next-ranked peer (1 s per rank) to acquire the fence; a
 /// guess.
-pub const AVOID_MIN: Duration = Duration::from_secs(30);
+pub(crate) const AVOID_MIN: Duration = Duration::from_secs(30);
 /// Longest time a peer avoids a task.
-pub const AVOID_MAX: Duration = Duration::from_secs(300);
+pub(crate) const AVOID_MAX: Duration = Duration::from_secs(300);
 
 /// The initial period for which a peer leaves a task to others when it cannot run the task itself. It is long enough for the
 /// next two peers in the ranking (1 s each) to try.
-pub const MOVE_DELAY_MIN: Duration = Duration::from_secs(4);
+pub(crate) const MOVE_DELAY_MIN: Duration = Duration::from_secs(4);
 /// The maximum period for which a peer leaves a task to others when it cannot run the task itself. It also applies without other peers,
 /// because a server may lock an account after repeated wrong passwords.
-pub const MOVE_DELAY_MAX: Duration = Duration::from_secs(30);
+pub(crate) const MOVE_DELAY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryAction {
+pub(crate) enum RetryAction {
     /// Try again here after this delay.
     Again(Duration),
     /// Leave the task to other peers for this long.
@@ -39,7 +39,7 @@ pub enum RetryAction {
 
 /// The retry state of one job on this peer: its policy, the failures so far, and the next action.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retry {
+pub(crate) struct Retry {
     policy: Policy,
     attempts: Attempts,
     /// The moves by all peers that count toward the limit, as last seen in the job's record.
@@ -67,12 +67,12 @@ pub struct RetryStatus {
 
 impl Retry {
     /// Sets the current policy, and the number of moves that currently count toward the limit.
-    pub fn set_policy(&mut self, policy: Policy, moves: u32) {
+    pub(crate) fn set_policy(&mut self, policy: Policy, moves: u32) {
         (self.policy, self.moves_seen) = (policy, moves);
     }
 
     /// Records a failure. `is_here` means that a retry on this peer may succeed.
-    pub fn record_failure(&mut self, is_here: bool, now: Duration, random: u64) -> RetryAction {
+    pub(crate) fn record_failure(&mut self, is_here: bool, now: Duration, random: u64) -> RetryAction {
         self.is_probing = false;
         let restart = &self.policy.restart;
         let next = if is_here {
@@ -101,19 +101,19 @@ impl Retry {
     }
 
     /// Records that a server is unavailable, and schedules the next probe.
-    pub fn record_outage(&mut self, now: Duration, random: u64) {
+    pub(crate) fn record_outage(&mut self, now: Duration, random: u64) {
         self.is_probing = true;
         self.not_before = now + jittered(PROBE_INTERVAL, random);
         self.avoided_until = Duration::ZERO;
     }
 
     /// Records how long the task ran, if it had acquired the fence before it ended.
-    pub fn record_uptime(&mut self, time: Duration) {
+    pub(crate) fn record_uptime(&mut self, time: Duration) {
         self.attempts.record_uptime(&self.policy.restart, time);
     }
 
     /// Resets the state, because an operator requested it or the job changed.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.attempts.reset();
         self.not_before = Duration::ZERO;
         self.avoided_until = Duration::ZERO;
@@ -121,7 +121,7 @@ impl Retry {
     }
 
     /// Returns the earliest time of the next attempt. `is_only` means that no other peer is eligible for the task.
-    pub fn not_before(&self, is_only: bool) -> Duration {
+    pub(crate) fn not_before(&self, is_only: bool) -> Duration {
         if is_only {
             self.not_before
         } else {
@@ -130,17 +130,17 @@ impl Retry {
     }
 
     /// Whether moves are limited, and therefore counted in the job's record.
-    pub fn has_limit(&self) -> bool {
+    pub(crate) fn has_limit(&self) -> bool {
         self.policy.reschedule.attempts.is_some()
     }
 
     /// Returns the number of moves that counted toward the limit at the last failure.
-    pub fn moves(&self) -> u32 {
+    pub(crate) fn moves(&self) -> u32 {
         self.moves_seen
     }
 
     /// Returns the message that explains why the job failed. `text` is the last error.
-    pub fn failure_message(&self, text: &str) -> String {
+    pub(crate) fn failure_message(&self, text: &str) -> String {
         format!(
             "gave up after {} {} between peers, the maximum that `reschedule` allows: {text}",
             self.moves_seen,
@@ -149,7 +149,7 @@ impl Retry {
     }
 
     /// Returns the current retry status; `None` if nothing has failed since the last reset.
-    pub fn status(&self, now: Duration, is_only: bool) -> Option<RetryStatus> {
+    pub(crate) fn status(&self, now: Duration, is_only: bool) -> Option<RetryStatus> {
         let moves_max = self.policy.reschedule.attempts;
         let standing = RetryStatus {
             attempts: self.attempts.failures(&self.policy.restart, now),
@@ -168,14 +168,14 @@ impl Retry {
 
 /// The failures of one task on one peer; at most `attempts` + 1 of them are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     failures: VecDeque<Duration>,
     moves: u32,
 }
 
 impl Attempts {
     /// Records a failure that a retry may fix.
-    pub fn record_failure(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> RetryAction {
+    pub(crate) fn record_failure(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> RetryAction {
         self.prune(policy, now);
         self.failures.push_back(now);
         let failures = count(&self.failures);
@@ -186,24 +186,24 @@ impl Attempts {
     }
 
     /// Records a failure that only a move to another peer may fix.
-    pub fn require_move(&mut self, policy: &RestartPolicy, now: Duration) -> RetryAction {
+    pub(crate) fn require_move(&mut self, policy: &RestartPolicy, now: Duration) -> RetryAction {
         self.prune(policy, now);
         self.moved(MOVE_DELAY_MIN, MOVE_DELAY_MAX)
     }
 
     /// Returns the number of failures that count toward the attempt limit at `now`. A move resets it to 0.
-    pub fn failures(&self, policy: &RestartPolicy, now: Duration) -> u32 {
+    pub(crate) fn failures(&self, policy: &RestartPolicy, now: Duration) -> u32 {
         let counts = |at: &&Duration| now.saturating_sub(**at) <= policy.interval();
         u32::try_from(self.failures.iter().filter(counts).count()).unwrap_or(u32::MAX)
     }
 
     /// Resets the state, because an operator requested it or the job changed.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
     /// Records how long the task ran before it ended. Running for a whole interval clears all earlier failures.
-    pub fn record_uptime(&mut self, policy: &RestartPolicy, time: Duration) {
+    pub(crate) fn record_uptime(&mut self, policy: &RestartPolicy, time: Duration) {
         if time >= policy.interval() {
             self.reset();
         }

@@ -44,12 +44,12 @@ const FOREIGN: [(&str, &str); 4] = [
 ];
 
 /// Lists the valid attribute names, for the `expected` field of a fault.
-pub const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
+pub(crate) const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
      attr.cpu.totalcompute, attr.kernel.arch, attr.kernel.name, attr.kernel.version, attr.memory.totalbytes, attr.os.name, attr.os.version, \
      attr.peer.version, attr.unique.hostname, attr.unique.network.ip-address, attr.reach.HOST:PORT or meta.KEY";
 
 /// Resolves an alias to its canonical name. Any other name is returned unchanged.
-pub fn canonical(name: &str) -> &str {
+pub(crate) fn canonical(name: &str) -> &str {
     ALIASES
         .iter()
         .find(|(alias, _)| *alias == name)
@@ -57,7 +57,7 @@ pub fn canonical(name: &str) -> &str {
 }
 
 /// Checks that a peer could publish this attribute. The error is a suggested replacement.
-pub fn check(name: &str) -> Result<(), &'static str> {
+pub(crate) fn check(name: &str) -> Result<(), &'static str> {
     let rest = |prefix: &str| name.strip_prefix(prefix).filter(|rest| !rest.is_empty());
     let is_known = KNOWN.contains(&canonical(name)) || rest("meta.").is_some() || rest("attr.reach.").is_some_and(is_address);
     if is_known {
@@ -76,7 +76,7 @@ pub fn check(name: &str) -> Result<(), &'static str> {
 }
 
 /// Extracts the address from `${attr.reach.<host:port>}`; returns `None` for any other text.
-pub fn reach_address(side: &str) -> Option<&str> {
+pub(crate) fn reach_address(side: &str) -> Option<&str> {
     side.strip_prefix("${attr.reach.")?.strip_suffix('}')
 }
 

@@ -10,9 +10,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::job::spec::Constraint;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::Constraint;
 use peer_replication::scope::pattern_cost;
 use regex::{Regex, RegexBuilder};
 
@@ -56,7 +55,7 @@ const AFFINITY_OPERATORS: [&str; 15] = [
 ];
 
 #[derive(Clone, Debug)]
-pub struct Rule {
+pub(crate) struct Rule {
     text: String,
     left: Side,
     right: Side,
@@ -139,7 +138,7 @@ fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Fault {
 }
 
 /// Compiles a constraint, or returns its fault. Unknown attribute names are accepted, because a newer peer may publish them.
-pub fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
+pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
     let refuse = |refused: Refusal| fault(constraint, refused);
     let operator = constraint.operator.as_str();
     check_attribute(constraint).map_err(refuse)?;
@@ -241,7 +240,7 @@ fn checked_pattern(pattern: &str) -> Result<Regex, Refusal> {
 
 impl Rule {
     /// Whether a peer with these attributes satisfies the rule, regardless of where the job's other task runs.
-    pub fn matches(&self, attributes: &Attributes) -> bool {
+    pub(crate) fn matches(&self, attributes: &Attributes) -> bool {
         let left = self.left.resolve(attributes);
         let right = self.right.resolve(attributes);
         match &self.test {
@@ -259,7 +258,7 @@ impl Rule {
 
     /// Whether a task may run on the peer with attributes `own` while the job's other task runs on the peer with attributes
     /// `other`.
-    pub fn matches_pair(&self, own: &Attributes, other: &Attributes) -> bool {
+    pub(crate) fn matches_pair(&self, own: &Attributes, other: &Attributes) -> bool {
         const ID: &str = "node.unique.id";
         match &self.test {
             Test::DistinctHosts(is_on) => !is_on || own.get(ID) != other.get(ID),
@@ -269,12 +268,12 @@ impl Rule {
     }
 
     /// Whether the rule relates the placement of a job's two tasks.
-    pub fn is_pairwise(&self) -> bool {
+    pub(crate) fn is_pairwise(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_) | Test::DistinctProperty(_))
     }
 
     /// Whether the rule is `distinct_hosts`, enabled or not.
-    pub fn is_distinct_hosts(&self) -> bool {
+    pub(crate) fn is_distinct_hosts(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_))
     }
 
@@ -295,12 +294,12 @@ impl Rule {
     }
 
     /// Returns the value of the left operand for a peer with these attributes.
-    pub fn left_operand<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
+    pub(crate) fn left_operand<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
         self.left.resolve(attributes)
     }
 
     /// Returns the constraint as the user wrote it.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 }
@@ -329,7 +328,7 @@ impl Side {
 }
 
 /// Returns the constraint in one line.
-pub fn show(constraint: &Constraint) -> String {
+pub(crate) fn show(constraint: &Constraint) -> String {
     let parts = [&constraint.attribute, &constraint.operator, &constraint.value];
     parts.into_iter().filter(|part| !part.is_empty()).join(" ")
 }

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::Task;
+use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::ranking::{Outcome, PeerVerdict, Ranking};
 use crate::placement::summary::{JobRankings, VerdictTotals};
 
 /// Explanations kept per job.
-pub const EXPLANATIONS_MAX: usize = 5;
+pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Maximum number of peers named in one explanation; the rest are only counted. A guess at what stays readable.
 const NAMED_MAX: usize = 6;
 

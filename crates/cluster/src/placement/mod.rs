@@ -1,10 +1,13 @@
 //! Which peers are eligible to run a task, in which order, and why the others are not.
 
-pub mod attribute_name;
+mod attribute_name;
 pub mod constraint;
-pub mod explanation;
-pub mod preference;
+mod explanation;
+mod preference;
 pub mod ranking;
 pub mod reach;
-pub mod summary;
-pub mod version_constraint;
+pub(crate) mod summary;
+mod version_constraint;
+
+pub use explanation::{Explanation, Explanations};
+pub use summary::{JobRankings, VerdictTotals, explain_choice};

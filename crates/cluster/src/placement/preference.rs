@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::{Constraint, JobSpec, Spread, Task};
+use peer_replication::job::{Constraint, JobSpec, Spread, Task};
 
 use crate::membership::member::{Attributes, Member};
 use crate::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
@@ -18,7 +18,7 @@ const THOUSAND: i64 = 1000;
 /// How well one peer matches the preferences; greater is better. `affinity` and `spread` are for display, in thousandths
 /// from -1000 to 1000.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Preference {
+pub(crate) struct Preference {
     /// Sum of the weights of the matching affinities.
     affinity_points: i64,
     /// Weighted sum of the remaining room in each spread, multiplied by the number of tasks in the cluster.
@@ -31,7 +31,7 @@ pub struct Preference {
 
 /// The compiled preferences of one task, with the task counts of the current roster.
 #[derive(Debug)]
-pub struct Scorer {
+pub(crate) struct Scorer {
     /// Each affinity's rule and weight. The rule is `None` if only a newer version can compile it; such a rule matches no peer.
     affinities: Vec<(Option<Rule>, i64)>,
     spreads: Vec<SpreadCounts>,
@@ -50,7 +50,7 @@ struct SpreadCounts {
 impl Scorer {
     /// Compiles the job-level and task-level preferences. `running` is the peer that currently runs the task; the task is
     /// excluded from that peer's count.
-    pub fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
+    pub(crate) fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
         let own = match task {
             Task::Source => &spec.source.preferences,
             Task::Sink => &spec.sink.preferences,
@@ -84,7 +84,7 @@ impl Scorer {
     }
 
     /// Scores a peer with these attributes.
-    pub fn score(&self, attributes: &Attributes) -> Preference {
+    pub(crate) fn score(&self, attributes: &Attributes) -> Preference {
         let matches = |rule: &Option<Rule>| rule.as_ref().is_some_and(|rule| rule.matches(attributes));
         let matching = self.affinities.iter().filter(|(rule, _)| matches(rule));
         let affinity_points = matching.map(|(_, weight)| weight).sum();

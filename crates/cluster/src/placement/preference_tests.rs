@@ -1,7 +1,7 @@
 //! Tests that peers are ranked by affinity, then spread, then ticket, and that unrelated peers do not affect the order.
 
 use peer_replication::fixtures::spec;
-use peer_replication::job::spec::{Affinity, Preferences, SpreadTarget};
+use peer_replication::job::{Affinity, Preferences, SpreadTarget};
 use proptest::prelude::*;
 
 use super::*;

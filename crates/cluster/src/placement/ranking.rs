@@ -11,8 +11,8 @@ use std::cmp::Reverse;
 use itertools::Itertools;
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::{Secret, address};
-use peer_replication::job::spec::{Constraint, JobSpec, Task};
-use peer_replication::text::glob::matches_glob;
+use peer_replication::job::{Constraint, JobSpec, Task};
+use peer_replication::text::matches_glob;
 use peer_schema::stable_hash::hash64;
 use serde::{Deserialize, Serialize};
 

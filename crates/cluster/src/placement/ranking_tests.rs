@@ -2,7 +2,7 @@
 
 use peer_replication::fixtures::{constraint, spec};
 use peer_replication::job::database::Secret;
-use peer_replication::secret::secret_inventory::SecretInventory;
+use peer_replication::secret::SecretInventory;
 
 use super::*;
 use crate::fixtures::member;

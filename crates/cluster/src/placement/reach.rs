@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use peer_replication::backoff::Backoff;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::kafka::kafka_sink::KafkaSink;
-use peer_replication::job::spec::{JobSpec, SinkSpec};
+use peer_replication::job::kafka::KafkaSink;
+use peer_replication::job::{JobSpec, SinkSpec};
 
 use crate::placement::attribute_name::reach_address;
 
 /// How long a database counts as reachable after a successful probe. A shorter time is more accurate, but lets a brief outage
 /// stop tasks.
-pub const RECENT: Duration = Duration::from_secs(120);
+pub(crate) const RECENT: Duration = Duration::from_secs(120);
 /// Interval between successful probes. Each probe opens one session per peer and database, so this trades load against freshness
 /// (a guess).
 const AGAIN: Duration = Duration::from_secs(30);
@@ -27,10 +27,10 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of databases that are probed and published, taken in address order. Their addresses must fit in one gossip
 /// value (8 KiB).
-pub const DATABASES_MAX: usize = 30;
+pub(crate) const DATABASES_MAX: usize = 30;
 /// Maximum length of a probed address: a host name of 253 bytes and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
-pub const CONCURRENT_PROBES_MAX: usize = 4;
+pub(crate) const CONCURRENT_PROBES_MAX: usize = 4;
 
 // All addresses, with quotes and commas, must fit in one gossip value. A reachable database must be probed again before its
 // result expires, even if all other probes time out.
@@ -63,7 +63,7 @@ impl ServerLogin {
 }
 
 /// Returns the addresses that a job's constraints and preferences refer to.
-pub fn referenced_addresses(spec: &JobSpec) -> BTreeSet<&str> {
+pub(crate) fn referenced_addresses(spec: &JobSpec) -> BTreeSet<&str> {
     let wishes = [&spec.preferences, &spec.source.preferences, &spec.sink.preferences];
     let constraints = [&spec.constraints, &spec.source.constraints, &spec.sink.constraints];
     let affinities = wishes.iter().flat_map(|wishes| &wishes.affinities);
@@ -198,7 +198,7 @@ impl ReachabilityTable {
 #[cfg(test)]
 mod tests {
     use peer_replication::fixtures::spec;
-    use peer_replication::job::spec::Constraint;
+    use peer_replication::job::Constraint;
 
     use super::*;
 

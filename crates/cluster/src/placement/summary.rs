@@ -5,7 +5,7 @@
 //! placement.
 
 use peer_replication::ids::NodeId;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::membership::member::{Member, find, name_of};

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 /// Selects the semantics of the `version` or the `semver` operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub(crate) enum Dialect {
     /// Compares a pre-release only with pre-releases of the same base version. Supports `~>`.
     Version,
     /// Orders pre-releases normally. Does not support `~>`, and requires `-` before a pre-release in the constraint.
@@ -18,7 +18,7 @@ pub enum Dialect {
 
 /// A comma-separated list of terms, all of which must hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VersionRule {
+pub(crate) struct VersionRule {
     terms: Vec<(Term, Version)>,
     dialect: Dialect,
 }
@@ -56,14 +56,14 @@ struct Version {
 
 impl VersionRule {
     /// Parses a list such as `>= 1.2, < 2`. The error is the invalid term.
-    pub fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
         let read = |term: &str| read_term(term.trim(), dialect).ok_or_else(|| term.trim().to_owned());
         let terms = text.split(',').map(read).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { terms, dialect })
     }
 
     /// True when `text` is a version that satisfies every term.
-    pub fn matches(&self, text: &str) -> bool {
+    pub(crate) fn matches(&self, text: &str) -> bool {
         let Some(version) = Version::parse(text.trim(), false) else {
             return false;
         };

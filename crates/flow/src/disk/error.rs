@@ -5,9 +5,7 @@
 
 use std::path::PathBuf;
 
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
 use thiserror::Error;
 
 /// An error of the local store. Previously stored data is always left unchanged.
@@ -36,7 +34,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns how to handle the error. Store errors always need an operator.
-    pub fn disposition(&self) -> Disposition {
+    pub(crate) fn disposition(&self) -> Disposition {
         Disposition::Fatal
     }
 

@@ -1,7 +1,12 @@
 //! The files in `data_dir` that hold rows: relay logs and spill files.
 
-pub mod error;
+pub(crate) mod error;
 pub mod files;
-pub mod relay_log;
-pub mod spill;
-pub mod spill_map;
+mod relay_log;
+pub(crate) mod spill;
+mod spill_map;
+
+pub use error::StoreError;
+pub use relay_log::{FRAME_BYTES, RelayFolder, RelayLog, RelaySegment, SegmentFile};
+pub use spill::SpillFolder;
+pub use spill_map::SpillMap;

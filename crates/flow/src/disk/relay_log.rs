@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use peer_replication::ids::{Incarnation, JobId, JobName};
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{Fingerprint, TransactionSet};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 

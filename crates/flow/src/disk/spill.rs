@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::disk::error::StoreError;
 use crate::disk::files::{create_dir, failed};
 
-pub const SPILL_FOLDER_NAME: &str = "spill";
+pub(crate) const SPILL_FOLDER_NAME: &str = "spill";
 
 /// The directory in which spill files are created. Clones share it.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl SpillFolder {
         Self { map_bytes_max, ..self }
     }
 
-    pub fn map_bytes_max(&self) -> u64 {
+    pub(crate) fn map_bytes_max(&self) -> u64 {
         self.map_bytes_max
     }
 

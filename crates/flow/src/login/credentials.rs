@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::Fault;
 use peer_replication::job::database::{self, DatabaseSpec, Secret, TlsMode};
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::secret::secret_inventory::SecretInventory;
-use peer_replication::secret::secret_policy::SecretUse;
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::secret::{SecretInventory, SecretUse};
 
 use crate::login::secrets::{self, KnownPassword, SecretError, SecretStore};
 use crate::login::server_trust::{ServerTrust, SocketLogin};

@@ -1,9 +1,9 @@
 //! The checks of `peer check` that apply to the login at any kind of server.
 
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::{DatabaseSpec, Secret};
-use peer_replication::job::spec::JobSpec;
 use peer_schema::quote;
 
 use crate::login::secrets;

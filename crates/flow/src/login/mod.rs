@@ -3,5 +3,8 @@
 pub mod credentials;
 pub mod login_checks;
 pub mod secrets;
-pub mod server_trust;
-pub mod verifier;
+mod server_trust;
+mod verifier;
+
+pub use server_trust::{ServerTrust, SocketLogin, TrustedCa};
+pub use verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};

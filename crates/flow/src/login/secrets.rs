@@ -13,11 +13,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::scope::allowed_schemas::AllowedSchemas;
-use peer_replication::secret::secret_inventory::SecretInventory;
-use peer_replication::secret::secret_policy::{SecretPolicy, SecretUse};
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::scope::AllowedSchemas;
+use peer_replication::secret::{SecretInventory, SecretPolicy, SecretUse};
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -110,7 +108,7 @@ impl SecretError {
     }
 
     /// Says what the secret was needed for. `user` is the job's account on the database.
-    pub fn purpose(&self, user: &str) -> String {
+    pub(crate) fn purpose(&self, user: &str) -> String {
         match self {
             Self::NoMaskKey { .. } => "mask key for the source".into(),
             _ => format!("password for `{user}`"),
@@ -430,7 +428,7 @@ impl SecretStore {
 
     /// Returns the secrets in the folder, in memory and in `environment`. A secret whose file is unusable is included, so that a
     /// login reports what is wrong with it.
-    pub fn inventory(&self, environment: &BTreeMap<String, String>) -> Result<SecretInventory, SecretError> {
+    pub(crate) fn inventory(&self, environment: &BTreeMap<String, String>) -> Result<SecretInventory, SecretError> {
         let mut inventory = SecretInventory::default();
         for name in self.names()? {
             let endpoints = self.endpoints(&name).unwrap_or_default();

@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::ConflictPolicy;
-use peer_replication::apply::group::GroupLimits;
-use peer_replication::job::spec::{ApplySpec, JobSpec};
-use peer_replication::scope::job_scope::JobScope;
+use peer_replication::apply::{ConflictPolicy, GroupLimits};
+use peer_replication::job::{ApplySpec, JobSpec};
+use peer_replication::scope::JobScope;
 use tokio::sync::watch;
 
 #[derive(Clone, Debug)]
@@ -27,7 +26,7 @@ impl LiveLimits {
     }
 
     /// Whether the job's current scope differs from `scope`.
-    pub fn has_other_scope(&self, scope: &JobScope) -> bool {
+    pub(crate) fn has_other_scope(&self, scope: &JobScope) -> bool {
         self.live.borrow().scope() != *scope
     }
 

@@ -8,26 +8,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::apply::commit_sizes::CommitSizes;
-use peer_replication::apply::group::Group;
-use peer_replication::apply::group_tables::GroupTables;
-use peer_replication::apply::row_by_row::RowByRowLog;
-use peer_replication::apply::writer_limit::WriterLimit;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::apply::{CommitSizes, Group, GroupTables, RowByRowLog, WriterLimit};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId, Seq};
-use peer_replication::job::status::{
+use peer_replication::job::{
     Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
     TableProgress,
 };
-use peer_replication::link::recent_rate::RecentRate;
-use peer_replication::link::wait_clock::WaitClock;
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::lag::{BEHIND_MS, LagClock, as_ms};
-use peer_replication::stream::position::Position;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::link::{RecentRate, WaitClock};
+use peer_replication::scope::JobScope;
+use peer_replication::stream::{
+    BEHIND_MS, BinlogPosition, CopyRow, LagClock, Position, Progress, TransactionId, TransactionSet, as_ms,
+};
 use peer_schema::sql::name::TableName;
 use tokio::sync::watch;
 use tokio::time::Instant;

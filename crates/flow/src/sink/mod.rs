@@ -5,34 +5,33 @@
 //! implement; the tests add a third that writes lines to a file. The kind is a type parameter, so there is no dynamic dispatch
 //! per row.
 
-pub mod live_limits;
-pub mod meter;
-pub mod series;
-pub mod verify_feed;
+mod live_limits;
+mod meter;
+mod series;
+mod verify_feed;
+
+pub use live_limits::LiveLimits;
+pub use meter::{Committed, SinkMeter, StallSource};
+pub use series::task_label;
+pub use verify_feed::{Applied, VerifyFeed, VerifyFeeds};
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::apply::TargetInspection;
 use peer_replication::check::finding::Finding;
 use peer_replication::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
-use peer_replication::job::resolve_request::ResolveRequest;
 use peer_replication::job::skip::Skips;
-use peer_replication::job::spec::{JobSpec, StartPoint};
-use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
-use peer_replication::stream::item::Item;
-use peer_replication::stream::progress::Progress;
-use peer_replication::stream::progress_edit::Resumption;
-use peer_replication::stream::resync_step::ResyncAnswer;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::{JobSpec, ResolveRequest, StartPoint};
+use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::stream::{Item, Progress, Resumption, ResyncAnswer};
+use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::byte_channel::ByteReceiver;
 use crate::disk::spill::SpillFolder;
 use crate::error::FlowError;
-use crate::sink::live_limits::LiveLimits;
-use crate::sink::meter::SinkMeter;
 
 /// The items that arrive from the source, in source order.
 pub type ItemReceiver = ByteReceiver<ReceivedItem>;

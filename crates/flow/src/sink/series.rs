@@ -4,7 +4,7 @@
 //! counterpart of `source::series`.
 
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::status::{SinkStatus, TableProgress, TaskTotals};
+use peer_replication::job::{SinkStatus, TableProgress, TaskTotals};
 
 use crate::metrics::{
     APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
@@ -16,7 +16,7 @@ pub fn task_label(job: &JobName) -> String {
     format!("{job}/sink")
 }
 
-pub struct SinkSeries {
+pub(crate) struct SinkSeries {
     bytes: metrics::Counter,
     transactions: metrics::Counter,
     groups: metrics::Counter,
@@ -40,7 +40,7 @@ pub struct SinkSeries {
 }
 
 impl SinkSeries {
-    pub fn new(task: &str) -> Self {
+    pub(crate) fn new(task: &str) -> Self {
         Self {
             bytes: RECEIVER_BYTES.with_label(task),
             transactions: APPLIER_TRANSACTIONS.with_label(task),
@@ -66,7 +66,7 @@ impl SinkSeries {
     }
 
     /// Adds the increase since the last call to the counters.
-    pub fn update(&mut self, status: &SinkStatus) {
+    pub(crate) fn update(&mut self, status: &SinkStatus) {
         let totals = status.totals;
         self.bytes.increment(totals.bytes_wire - self.last.bytes_wire);
         self.transactions.increment(totals.transactions - self.last.transactions);

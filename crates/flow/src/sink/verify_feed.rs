@@ -9,15 +9,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::apply::group::Group;
-use peer_replication::apply::group_tables::GroupTables;
+use peer_replication::apply::{Group, GroupTables};
 use peer_replication::ids::JobId;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_replication::verify::continuous::ContinuousReport;
-use peer_replication::verify::recent_changes::RecentChanges;
-use peer_replication::verify::report::VerifyReport;
-use peer_schema::row::change::Key;
+use peer_replication::stream::{CopyRow, TransactionId, TransactionSet};
+use peer_replication::verify::{ContinuousReport, RecentChanges, VerifyReport};
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -70,7 +66,7 @@ impl Default for VerifyFeed {
 
 impl VerifyFeed {
     /// Records the transactions that the target has when the sink starts.
-    pub fn set_start(&self, executed: &TransactionSet) {
+    pub(crate) fn set_start(&self, executed: &TransactionSet) {
         self.state
             .lock()
             .applied
@@ -78,12 +74,12 @@ impl VerifyFeed {
     }
 
     /// Adds these transactions to the applied set.
-    pub fn add_applied(&self, added: &TransactionSet) {
+    pub(crate) fn add_applied(&self, added: &TransactionSet) {
         self.state.lock().applied.send_modify(|applied| applied.executed.union(added));
     }
 
     /// Records whether all known transactions have been applied.
-    pub fn set_caught_up(&self, is_caught_up: bool) {
+    pub(crate) fn set_caught_up(&self, is_caught_up: bool) {
         self.state
             .lock()
             .applied
@@ -97,7 +93,7 @@ impl VerifyFeed {
     }
 
     /// Records the rows of a group that has been written.
-    pub fn written(&self, group: &Group, tables: &GroupTables) {
+    pub(crate) fn written(&self, group: &Group, tables: &GroupTables) {
         let state = &mut *self.state.lock();
         state.changes.record(group, tables, state.started_at.elapsed());
         if let Some(part) = group.parts.iter().rfind(|part| !part.changes.is_empty()) {
@@ -105,7 +101,7 @@ impl VerifyFeed {
         }
     }
 
-    pub fn schema_changed(&self, gtid: &TransactionId) {
+    pub(crate) fn schema_changed(&self, gtid: &TransactionId) {
         self.state.lock().last_change = Some(gtid.clone());
     }
 
@@ -115,14 +111,14 @@ impl VerifyFeed {
     }
 
     /// Records the copy progress of all tables.
-    pub fn set_copy(&self, copy: &[CopyRow]) {
+    pub(crate) fn set_copy(&self, copy: &[CopyRow]) {
         let uncopied = copy.iter().filter(|row| !row.is_complete());
         let names = uncopied.map(|row| row.table.clone()).collect();
         self.state.lock().uncopied.send_replace(Some(names));
     }
 
     /// Records the copy progress of one table.
-    pub fn copied(&self, row: &CopyRow) {
+    pub(crate) fn copied(&self, row: &CopyRow) {
         self.state.lock().uncopied.send_if_modified(|uncopied| match uncopied {
             Some(names) if row.is_complete() => names.remove(&row.table),
             Some(names) => names.insert(row.table.clone()),
@@ -166,7 +162,7 @@ impl VerifyFeed {
     }
 
     /// Returns the results of continuous verification; `None` if it is not enabled.
-    pub fn report(&self) -> Option<ContinuousReport> {
+    pub(crate) fn report(&self) -> Option<ContinuousReport> {
         let state = self.state.lock();
         let mut report = state.report.clone()?;
         report.changed.seen = state.changes.seen();

@@ -3,15 +3,11 @@
 use std::collections::HashSet;
 
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::status::{DefinitionProgress, DurablePosition, ErrorReport, PreparedWait, SourcePhase};
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::Item;
-use peer_replication::stream::progress_edit::Resumption;
-use peer_replication::stream::resync_step::ResyncAnswer;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_replication::wire::weight::item_bytes;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::{DefinitionProgress, DurablePosition, ErrorReport, PreparedWait, SourcePhase};
+use peer_replication::scope::JobScope;
+use peer_replication::stream::{BinlogPosition, Item, Resumption, ResyncAnswer, TransactionSet};
+use peer_replication::wire::item_bytes;
+use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 
 /// Tables for which the sink wants minimal row images.

@@ -1,18 +1,20 @@
 //! The interface between the source task and each kind of source.
 
-pub mod channels;
-pub mod series;
+mod channels;
+mod series;
+
+pub use channels::{InterleaveView, MinimalTables, Outgoing, QUEUE_ITEMS, SinkRequests, SourceHeartbeat, SourceWatches};
+pub use series::{CopySeries, ReaderSeries, SenderSeries, SenderWaitSeries};
 
 use std::convert::Infallible;
 
 use futures_util::future::BoxFuture;
 use peer_replication::ids::JobId;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::stream::progress::Progress;
+use peer_replication::job::JobSpec;
+use peer_replication::stream::Progress;
 
 use crate::byte_channel::ByteSender;
 use crate::error::FlowError;
-use crate::source::channels::{Outgoing, SourceWatches};
 
 /// Produces the items of one subscription. It knows nothing about the link that carries them.
 pub trait Source: Send {

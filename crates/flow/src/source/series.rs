@@ -4,9 +4,8 @@
 //! task, so that rates survive a restart. The sink's counters are in `sink::series`.
 
 use metrics::Counter;
-use peer_replication::job::status::SenderWaitTimes;
-use peer_replication::stream::item::Chunk;
-use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::job::SenderWaitTimes;
+use peer_replication::stream::{Chunk, ReaderEvent};
 
 use crate::metrics::{
     COPY_CHUNKS, COPY_ROWS, GaugeGuard, READER_BYTES, READER_ROWS, READER_TRANSACTIONS, SENDER_BATCHES, SENDER_BYTES,
@@ -128,10 +127,9 @@ impl SenderWaitSeries {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use peer_replication::stream::binlog_position::BinlogPosition;
-    use peer_schema::row::change::Change;
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::schema::SchemaId;
+    use peer_replication::stream::BinlogPosition;
+    use peer_schema::row::{Change, Row};
+    use peer_schema::table::SchemaId;
 
     use super::*;
     use crate::metrics::Metrics;

@@ -64,7 +64,7 @@ pub struct SaslLogin {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TopicFacts {
+pub(crate) struct TopicFacts {
     pub partitions: u32,
     /// The smallest number of replicas that a partition has.
     pub replicas: u32,
@@ -79,7 +79,7 @@ pub struct TopicFacts {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewTopicSpec {
+pub(crate) struct NewTopicSpec {
     pub name: String,
     /// `None` if the broker's default applies.
     pub partitions: Option<u32>,
@@ -129,17 +129,17 @@ impl KafkaClient {
         .await
     }
 
-    pub fn cluster_id(&self) -> &str {
+    pub(crate) fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
     /// Returns how many brokers were alive when the client connected.
-    pub fn broker_count(&self) -> usize {
+    pub(crate) fn broker_count(&self) -> usize {
         self.broker_count
     }
 
     /// Describes the topics that exist, and ignores the others without creating them.
-    pub async fn describe_topics(&self, names: &[String]) -> Result<BTreeMap<String, TopicFacts>, ClientError> {
+    pub(crate) async fn describe_topics(&self, names: &[String]) -> Result<BTreeMap<String, TopicFacts>, ClientError> {
         call("describe topics", CALL_TIMEOUT, async {
             let topics = self.existing_topics(names).await?;
             let resources: Vec<_> = topics.keys().map(ConfigResource::topic).collect();
@@ -156,7 +156,7 @@ impl KafkaClient {
 
     /// Creates the topics that are missing, and waits until their leaders respond. With `validate_only`, only checks that they
     /// could be created.
-    pub async fn create_topics(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
+    pub(crate) async fn create_topics(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
         call("create topics", CALL_TIMEOUT, async {
             let topics = specs.iter().map(NewTopicSpec::to_request).collect::<Result<Vec<_>, _>>()?;
             let options = CreateTopicsOptions::default().validate_only(validate_only);
@@ -174,7 +174,7 @@ impl KafkaClient {
     }
 
     /// Waits until every partition of these topics has a responsive leader. Topics that do not exist are ignored.
-    pub async fn await_leaders(&self, topics: &[String]) -> Result<(), ClientError> {
+    pub(crate) async fn await_leaders(&self, topics: &[String]) -> Result<(), ClientError> {
         call("find a leader for each partition of the job", CALL_TIMEOUT, async {
             while self.count_ready_topics(topics).await?.is_none() {
                 sleep(RETRY_DELAY).await;
@@ -215,7 +215,7 @@ impl KafkaClient {
     /// Returns the outcome of a transactional id's last transaction; `None` if that transaction is still open or there is none.
     /// Starting a producer with that id erases the outcome. The result is valid only if
     /// [`KafkaProducer::has_epoch_per_transaction`] is true.
-    pub async fn last_transaction(&self, transactional_id: &str) -> Result<Option<LastTransaction>, ClientError> {
+    pub(crate) async fn last_transaction(&self, transactional_id: &str) -> Result<Option<LastTransaction>, ClientError> {
         let action = "describe the last transaction";
         let asking = self.admin.describe_transactions([transactional_id], Default::default());
         let answers = call(action, CALL_TIMEOUT, asking).await?;
@@ -238,7 +238,7 @@ impl KafkaClient {
 
     /// Returns the transactions that a new producer's predecessors left open in these topics. Topics that do not exist are
     /// ignored.
-    pub async fn hanging_transactions(
+    pub(crate) async fn hanging_transactions(
         &self,
         topics: &[String],
         producer: &KafkaProducer,
@@ -252,7 +252,7 @@ impl KafkaClient {
     }
 
     /// Closes the connections. Producers have their own connections and are not affected.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         // Closing an admin client cannot fail.
         let _ = self.admin.close().await;
     }

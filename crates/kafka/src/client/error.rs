@@ -73,7 +73,7 @@ impl ClientError {
         variant_of(error)(redactable!("cannot {action}: {}", message_of(error)))
     }
 
-    pub fn message(&self) -> &Redactable {
+    pub(crate) fn message(&self) -> &Redactable {
         let (Self::Unreachable(text)
         | Self::LoginRefused(text)
         | Self::Tls(text)

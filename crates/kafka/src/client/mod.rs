@@ -4,8 +4,12 @@
 //! The client is independent of jobs and rows. Every call has a timeout.
 
 mod call;
-pub mod cluster;
-pub mod error;
+pub(crate) mod cluster;
+pub(crate) mod error;
 #[doc(hidden)]
 pub mod fuzz_entry;
-pub mod producer;
+pub(crate) mod producer;
+
+pub use cluster::{ClientSettings, ClientTls, KafkaClient, ReadLimit, SaslLogin};
+pub use error::ClientError;
+pub use producer::{KafkaProducer, ProducerSettings};

@@ -49,7 +49,7 @@ pub struct ProducerSettings {
 
 impl ProducerSettings {
     /// Returns the size of the largest record that the producer has room for.
-    pub fn largest_record_bytes(&self) -> usize {
+    pub(crate) fn largest_record_bytes(&self) -> usize {
         self.record_bytes_max
             .clamp(BUFFER_BYTES - BATCH_BYTES_MAX, BUFFER_BYTES_MAX - BATCH_BYTES_MAX)
     }
@@ -120,12 +120,12 @@ impl KafkaProducer {
     }
 
     /// Returns whether a transaction has begun and is not known to have ended.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.producer.state() != TransactionState::Ready
     }
 
     /// Returns whether the cluster gives each transaction a producer epoch of its own, as Kafka 4.0 does (KIP-890).
-    pub fn has_epoch_per_transaction(&self) -> bool {
+    pub(crate) fn has_epoch_per_transaction(&self) -> bool {
         self.producer.transaction_version().is_v2()
     }
 

@@ -4,11 +4,11 @@
 //! have no key.
 
 use encoding_rs::mem::decode_latin1;
-use peer_replication::job::kafka::spec::{CanalSpec, EnumMode};
-use peer_replication::stream::schema_change::DdlKind;
-use peer_schema::row::error::ValueError;
+use peer_replication::job::kafka::{CanalSpec, EnumMode};
+use peer_replication::stream::DdlKind;
+use peer_schema::row::ValueError;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::ColumnKind;
+use peer_schema::table::ColumnKind;
 
 use crate::format::column::Datum;
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
@@ -19,13 +19,13 @@ use crate::format::record::{Record, RecordSource};
 use crate::format::table::{RawValues, RecordTable};
 
 #[derive(Debug)]
-pub struct CanalEnvelope {
+pub(crate) struct CanalEnvelope {
     spec: CanalSpec,
     mysql_types: Vec<JsonWriter>,
 }
 
 impl CanalEnvelope {
-    pub fn new(spec: &CanalSpec, tables: &[RecordTable]) -> Self {
+    pub(crate) fn new(spec: &CanalSpec, tables: &[RecordTable]) -> Self {
         let mysql_types = |table: &RecordTable| {
             JsonWriter::object(|json| {
                 for column in table.columns() {

@@ -2,13 +2,11 @@
 
 use std::borrow::Cow;
 
-use peer_schema::filter::temporal::time_micros;
-use peer_schema::row::error::ValueError;
-use peer_schema::row::temporal::DateTimeValue;
-use peer_schema::row::value::Value;
-use peer_schema::sql::charset::{Charset, DEVIATIONS};
+use peer_schema::filter::time_micros;
+use peer_schema::row::{DateTimeValue, Value, ValueError};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind};
+use peer_schema::sql::{Charset, DEVIATIONS};
+use peer_schema::table::{Column, ColumnKind};
 
 use crate::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::format::error::FormatError;
@@ -18,7 +16,7 @@ use crate::format::temporal::{TemporalKind, TemporalValue};
 
 /// A value that is not NULL, ready to be written.
 #[derive(Debug)]
-pub enum Datum<'a> {
+pub(crate) enum Datum<'a> {
     Int(i64),
     UInt(u64),
     Decimal(String),
@@ -42,12 +40,12 @@ pub enum Datum<'a> {
 }
 
 /// Returns the elements of a `Datum::Vector`.
-pub fn vector_elements(bytes: &[u8]) -> impl Iterator<Item = f32> {
+pub(crate) fn vector_elements(bytes: &[u8]) -> impl Iterator<Item = f32> {
     bytes.as_chunks().0.iter().map(|element| f32::from_le_bytes(*element))
 }
 
 /// Returns the labels of an ENUM or SET. `None` if the column is of another type.
-pub fn members(kind: &ColumnKind) -> Option<&[String]> {
+pub(crate) fn members(kind: &ColumnKind) -> Option<&[String]> {
     match kind {
         ColumnKind::Enum { members } | ColumnKind::Set { members } => Some(members),
         _ => None,
@@ -55,7 +53,7 @@ pub fn members(kind: &ColumnKind) -> Option<&[String]> {
 }
 
 #[derive(Debug)]
-pub struct RecordColumn {
+pub(crate) struct RecordColumn {
     column: Column,
     declaration: ColumnDeclaration,
     json_name: JsonWriter,
@@ -63,7 +61,7 @@ pub struct RecordColumn {
 }
 
 impl RecordColumn {
-    pub fn new(table: &TableName, column: &Column, declaration: ColumnDeclaration) -> Result<Self, FormatError> {
+    pub(crate) fn new(table: &TableName, column: &Column, declaration: ColumnDeclaration) -> Result<Self, FormatError> {
         // Labels are in UTF-8 already, whatever the character set of their column is.
         let charset = column
             .charset
@@ -83,28 +81,28 @@ impl RecordColumn {
         })
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.column.name
     }
 
-    pub fn json_name(&self) -> &JsonWriter {
+    pub(crate) fn json_name(&self) -> &JsonWriter {
         &self.json_name
     }
 
-    pub fn kind(&self) -> &ColumnKind {
+    pub(crate) fn kind(&self) -> &ColumnKind {
         &self.column.kind
     }
 
-    pub fn is_nullable(&self) -> bool {
+    pub(crate) fn is_nullable(&self) -> bool {
         self.column.is_nullable
     }
 
-    pub fn declaration(&self) -> &ColumnDeclaration {
+    pub(crate) fn declaration(&self) -> &ColumnDeclaration {
         &self.declaration
     }
 
     /// Returns a warning if some characters of the column's character set are decoded differently than in MySQL.
-    pub fn charset_warning(&self) -> Option<String> {
+    pub(crate) fn charset_warning(&self) -> Option<String> {
         let charset = self.column.charset.as_deref().filter(|_| is_text(self.kind()))?;
         let (_, count) = DEVIATIONS.iter().find(|(name, _)| *name == charset)?;
         Some(format!(
@@ -114,7 +112,7 @@ impl RecordColumn {
     }
 
     /// Decodes a value of a row image.
-    pub fn decode<'a>(&'a self, raw: &'a [u8]) -> Result<Datum<'a>, ValueError> {
+    pub(crate) fn decode<'a>(&'a self, raw: &'a [u8]) -> Result<Datum<'a>, ValueError> {
         let kind = self.kind();
         let temporal = |value| Datum::Temporal(value, TemporalKind::of(kind).map_or(0, |(_, digits)| digits));
         Ok(match (Value::decode(kind, raw)?, kind) {
@@ -148,7 +146,7 @@ impl RecordColumn {
 
     /// Returns the column's declared default; `None` if the default is NULL or an expression. `CURRENT_TIMESTAMP` is returned
     /// as the Unix epoch.
-    pub fn default(&self) -> Option<Datum<'_>> {
+    pub(crate) fn default(&self) -> Option<Datum<'_>> {
         match (self.declaration.default.as_ref()?, TemporalKind::of(self.kind())) {
             (DeclaredDefault::CurrentTimestamp, temporal) => Some(Datum::Temporal(TemporalValue::epoch(temporal?.0), 0)),
             (DeclaredDefault::Text(text), Some((kind, digits))) => {
@@ -163,7 +161,7 @@ impl RecordColumn {
     }
 
     /// Truncates a value that is longer than `bytes_max`. Returns `None` if values of this type cannot be truncated.
-    pub fn truncate<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
+    pub(crate) fn truncate<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
         let beginning = raw.get(..bytes_max)?;
         match self.kind() {
             ColumnKind::VarBinary { .. } | ColumnKind::Blob { .. } => Some(beginning),

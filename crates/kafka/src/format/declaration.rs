@@ -2,19 +2,18 @@
 //!
 //! If a column is missing from the table's definition, its description is derived from its `ColumnKind`.
 
-use peer_schema::definition::column::{ColumnDefault, ColumnDefinition};
-use peer_schema::definition::data_type::{DataType, Sign};
 use peer_schema::definition::literal::{Literal, integer};
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, DataType, Sign};
+use peer_schema::table::{Column, TableSchema};
 
 /// Returns the table's default character set; `None` if its definition is unknown.
-pub fn default_charset(table: &TableSchema) -> Option<&str> {
+pub(crate) fn default_charset(table: &TableSchema) -> Option<&str> {
     let definition = &table.definition;
     (!definition.columns.is_empty()).then(|| definition.collation.charset())
 }
 
 /// Returns each column of the table with its declaration.
-pub fn declared_columns(table: &TableSchema) -> impl Iterator<Item = (&Column, ColumnDeclaration)> {
+pub(crate) fn declared_columns(table: &TableSchema) -> impl Iterator<Item = (&Column, ColumnDeclaration)> {
     table
         .columns
         .iter()
@@ -25,7 +24,7 @@ pub fn declared_columns(table: &TableSchema) -> impl Iterator<Item = (&Column, C
 }
 
 #[derive(Debug, Default)]
-pub struct ColumnDeclaration {
+pub(crate) struct ColumnDeclaration {
     /// The name of the type, such as `decimal`.
     pub base_type: String,
     /// The type without its arguments, such as `DECIMAL UNSIGNED`.
@@ -42,7 +41,7 @@ pub struct ColumnDeclaration {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum DeclaredDefault {
+pub(crate) enum DeclaredDefault {
     /// The content of `'…'` or `b'…'`.
     Text(String),
     /// The content of `0x…`.

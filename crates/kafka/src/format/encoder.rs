@@ -3,12 +3,10 @@
 //! Fed by the Kafka sink, which sends the records in the order in which they are appended. The same changes always give the same
 //! sequence of records, so a sink can encode a half-written transaction again and drop the records that it has written before.
 
-use peer_replication::job::kafka::spec::{RecordFormat, RecordSpec};
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
+use peer_replication::job::kafka::{RecordFormat, RecordSpec};
+use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnRole, SchemaId, TableSchema};
 
 use crate::format::canal::CanalEnvelope;
 use crate::format::debezium::envelope::DebeziumEnvelope;
@@ -64,12 +62,12 @@ impl Encoder {
     }
 
     /// Sets a topic's limit for `Record::bytes`. The `oversized` setting determines how larger rows are handled.
-    pub fn limit_record_bytes(&mut self, topic: usize, bytes_max: usize) {
+    pub(crate) fn limit_record_bytes(&mut self, topic: usize, bytes_max: usize) {
         self.output.topics.limit(topic, bytes_max);
     }
 
     /// Returns warnings about output that may surprise consumers, sorted by table name.
-    pub fn warnings(&self) -> Vec<FormatWarning> {
+    pub(crate) fn warnings(&self) -> Vec<FormatWarning> {
         let listed = self.spec.key_columns.keys().chain(self.spec.partition_columns.keys());
         let unknown = listed.filter(|name| self.tables.iter().all(|table| table.full_name() != *name));
         let mut warnings = self.output.format.warnings(&self.tables);

@@ -1,12 +1,12 @@
 //! Tests for what the golden files do not cover: Canal, Maxwell, partitions, size limits and errors.
 
-use peer_replication::job::kafka::spec::{NameAdjustment, Oversized, Partitioning, TimeMode};
 use peer_replication::job::kafka::topic::TopicTemplate;
-use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::job::kafka::{NameAdjustment, Oversized, Partitioning, TimeMode};
+use peer_replication::stream::DdlKind;
 use peer_schema::fixtures::{column_kind, table_of};
+use peer_schema::row::RowLayout;
 use peer_schema::row::image::PartialRow;
-use peer_schema::row::layout::RowLayout;
-use peer_schema::table::schema::{ColumnKind, Storage};
+use peer_schema::table::{ColumnKind, Storage};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use peer_schema::row::error::ValueError;
+use peer_schema::row::ValueError;
 
 use crate::format::json_writer::JsonWriter;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
@@ -10,7 +10,7 @@ use crate::format::table::{RawValues, RecordTable};
 use crate::format::transaction::{EventOrder, TransactionEvents};
 
 /// A record format, initialized for the encoder's tables.
-pub trait Envelope: Debug + Send + Sync {
+pub(crate) trait Envelope: Debug + Send + Sync {
     fn write_column(&self, table: &RecordTable, row: &RawValues<'_>, at: usize, json: &mut JsonWriter) -> Result<(), ValueError>;
 
     /// Writes a row's key. Called only for tables that have a key. A format without keys writes nothing.
@@ -85,7 +85,7 @@ pub trait Envelope: Debug + Send + Sync {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum DataOperation<'a> {
+pub(crate) enum DataOperation<'a> {
     /// A row read by the copy.
     Read(ChunkPosition),
     /// An insert. `moved_from` is the old row if an update was split into a delete and this insert; otherwise it is `None`.
@@ -102,7 +102,7 @@ pub enum DataOperation<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct DataEvent<'a> {
+pub(crate) struct DataEvent<'a> {
     pub table: &'a RecordTable,
     pub operation: DataOperation<'a>,
     /// The row's values after the change or, for a delete, before it.
@@ -114,7 +114,7 @@ pub struct DataEvent<'a> {
 
 impl<'a> DataEvent<'a> {
     /// Returns the row before an update; `None` if the event is not an update.
-    pub fn updated_from(&self) -> Option<&'a RawValues<'a>> {
+    pub(crate) fn updated_from(&self) -> Option<&'a RawValues<'a>> {
         match self.operation {
             DataOperation::Update { before } => Some(before),
             _ => None,
@@ -122,20 +122,20 @@ impl<'a> DataEvent<'a> {
     }
 
     /// Returns the ordinals of the columns that an update has changed.
-    pub fn changed_columns(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn changed_columns(&self) -> impl Iterator<Item = usize> {
         let before = self.updated_from().unwrap_or_default();
         (0..before.len()).filter(move |at| before[*at] != self.row[*at])
     }
 
     /// Returns the GTID as a JSON string. `None` if the row has none.
-    pub fn gtid(&self) -> Option<&'a JsonWriter> {
+    pub(crate) fn gtid(&self) -> Option<&'a JsonWriter> {
         self.source.gtid.and(self.order).map(|order| order.transaction_id)
     }
 }
 
 /// An event without a row.
 #[derive(Clone, Copy, Debug)]
-pub enum ControlEvent<'a> {
+pub(crate) enum ControlEvent<'a> {
     Begin(&'a TransactionEvents),
     Commit(&'a TransactionEvents),
     /// The copy of some of the tables begins.

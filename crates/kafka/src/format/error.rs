@@ -54,7 +54,7 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    pub fn fix(&self) -> String {
+    pub(crate) fn fix(&self) -> String {
         match self {
             Self::TopicName { .. } => "change `topic_prefix` or `topic` in [sink]".into(),
             Self::TopicCollision { .. } => "rename a table with `to` in [[tables]], or change `topic` in [sink]".into(),

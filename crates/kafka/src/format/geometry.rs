@@ -1,7 +1,7 @@
 //! Spatial values as MySQL stores them: an SRID, then well-known binary (WKB) that is always little-endian.
 
 use bytes::Buf;
-use peer_schema::row::error::ValueError;
+use peer_schema::row::ValueError;
 
 /// The names of the WKB types 1 to 7.
 const TYPES: [&str; 7] = [
@@ -19,26 +19,26 @@ const DAMAGED: ValueError = ValueError::Content("a geometry in WKB format");
 
 /// A spatial value. Empty if the `oversized` policy omitted it.
 #[derive(Clone, Copy, Debug)]
-pub struct Geometry<'a>(pub &'a [u8]);
+pub(crate) struct Geometry<'a>(pub &'a [u8]);
 
 impl<'a> Geometry<'a> {
     /// Returns the spatial reference system. `None` if it is 0.
-    pub fn srid(mut self) -> Option<i32> {
+    pub(crate) fn srid(mut self) -> Option<i32> {
         self.0.try_get_i32_le().ok().filter(|srid| *srid != 0)
     }
 
-    pub fn wkb(self) -> &'a [u8] {
+    pub(crate) fn wkb(self) -> &'a [u8] {
         self.0.get(4..).unwrap_or_default()
     }
 
     /// Returns x and y of a value that is a point.
-    pub fn point(self) -> Result<(f64, f64), ValueError> {
+    pub(crate) fn point(self) -> Result<(f64, f64), ValueError> {
         let mut reader = WkbReader(self.wkb());
         reader.header().and_then(|_| reader.point()).ok_or(DAMAGED)
     }
 
     /// Returns the value as well-known text (WKT), with the same spacing as the Java Topology Suite.
-    pub fn to_wkt(self) -> Result<String, ValueError> {
+    pub(crate) fn to_wkt(self) -> Result<String, ValueError> {
         if self.0.is_empty() {
             return Ok(String::new());
         }

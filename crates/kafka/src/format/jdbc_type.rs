@@ -1,10 +1,10 @@
 //! The numbers of `java.sql.Types`, by which Debezium and Canal describe columns.
 
-use peer_schema::table::schema::ColumnKind;
+use peer_schema::table::ColumnKind;
 
 /// A constant of `java.sql.Types`.
 #[derive(Clone, Copy, Debug)]
-pub enum JdbcType {
+pub(crate) enum JdbcType {
     Bit = -7,
     TinyInt = -6,
     BigInt = -5,
@@ -29,7 +29,7 @@ pub enum JdbcType {
 
 impl JdbcType {
     /// Returns the type that Debezium 3.7 gives a column.
-    pub fn of(kind: &ColumnKind) -> Self {
+    pub(crate) fn of(kind: &ColumnKind) -> Self {
         match kind {
             ColumnKind::Int { bytes: 1, .. } => Self::TinyInt,
             ColumnKind::Int { bytes: 2, .. } => Self::SmallInt,

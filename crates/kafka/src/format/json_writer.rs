@@ -9,18 +9,18 @@ use data_encoding::{Encoding, HEXUPPER};
 
 /// An append-only JSON buffer. `name` and `separate` insert commas; the caller writes the brackets.
 #[derive(Clone, Debug, Default)]
-pub struct JsonWriter(String);
+pub(crate) struct JsonWriter(String);
 
 impl JsonWriter {
     /// Serializes a value once, so that the result can be written many times.
-    pub fn new(value: impl ToJson) -> Self {
+    pub(crate) fn new(value: impl ToJson) -> Self {
         let mut json = Self::default();
         json.value(value);
         json
     }
 
     /// Returns a JSON object whose fields are written by `write`.
-    pub fn object(write: impl FnOnce(&mut Self)) -> Self {
+    pub(crate) fn object(write: impl FnOnce(&mut Self)) -> Self {
         let mut json = Self::default();
         write(json.raw("{"));
         json.raw("}");
@@ -28,20 +28,20 @@ impl JsonWriter {
     }
 
     #[inline]
-    pub fn raw(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn raw(&mut self, text: &str) -> &mut Self {
         self.0.push_str(text);
         self
     }
 
     #[inline]
-    pub fn value(&mut self, value: impl ToJson) -> &mut Self {
+    pub(crate) fn value(&mut self, value: impl ToJson) -> &mut Self {
         value.write(self);
         self
     }
 
     /// Writes a comma before an object field or array element, unless it is the first in its container.
     #[inline]
-    pub fn separate(&mut self) -> &mut Self {
+    pub(crate) fn separate(&mut self) -> &mut Self {
         if !matches!(self.0.as_bytes().last(), None | Some(b'{' | b'[')) {
             self.0.push(',');
         }
@@ -50,22 +50,22 @@ impl JsonWriter {
 
     /// Writes the name of an object field. The name must not need escaping.
     #[inline]
-    pub fn name(&mut self, name: &'static str) -> &mut Self {
+    pub(crate) fn name(&mut self, name: &'static str) -> &mut Self {
         self.separate().raw("\"").raw(name).raw("\":")
     }
 
     /// Writes the name of an object field, escaping it if necessary.
-    pub fn escaped_name(&mut self, name: impl ToJson) -> &mut Self {
+    pub(crate) fn escaped_name(&mut self, name: impl ToJson) -> &mut Self {
         self.separate().value(name).raw(":")
     }
 
     #[inline]
-    pub fn member(&mut self, name: &'static str, value: impl ToJson) -> &mut Self {
+    pub(crate) fn member(&mut self, name: &'static str, value: impl ToJson) -> &mut Self {
         self.name(name).value(value)
     }
 
     /// Writes an object field, unless its value is `None`.
-    pub fn member_if_some(&mut self, name: &'static str, value: Option<impl ToJson>) -> &mut Self {
+    pub(crate) fn member_if_some(&mut self, name: &'static str, value: Option<impl ToJson>) -> &mut Self {
         match value {
             Some(value) => self.member(name, value),
             None => self,
@@ -73,11 +73,11 @@ impl JsonWriter {
     }
 
     #[inline]
-    pub fn null_member(&mut self, name: &'static str) -> &mut Self {
+    pub(crate) fn null_member(&mut self, name: &'static str) -> &mut Self {
         self.name(name).raw("null")
     }
 
-    pub fn array(&mut self, elements: impl IntoIterator<Item = impl ToJson>) -> &mut Self {
+    pub(crate) fn array(&mut self, elements: impl IntoIterator<Item = impl ToJson>) -> &mut Self {
         self.raw("[");
         for element in elements {
             self.separate().value(element);
@@ -86,28 +86,28 @@ impl JsonWriter {
     }
 
     /// Writes bytes as a string in base64 or hex.
-    pub fn encoded(&mut self, encoding: &Encoding, bytes: &[u8]) -> &mut Self {
+    pub(crate) fn encoded(&mut self, encoding: &Encoding, bytes: &[u8]) -> &mut Self {
         encoding.encode_append(bytes, &mut self.raw("\"").0);
         self.raw("\"")
     }
 
     /// Writes a number, zero-padded to `width` digits.
-    pub fn padded(&mut self, number: impl itoa::Integer, width: usize) -> &mut Self {
+    pub(crate) fn padded(&mut self, number: impl itoa::Integer, width: usize) -> &mut Self {
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(number);
         self.0.extend(std::iter::repeat_n('0', width.saturating_sub(digits.len())));
         self.raw(digits)
     }
 
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    pub fn into_bytes(self) -> Bytes {
+    pub(crate) fn into_bytes(self) -> Bytes {
         self.0.into()
     }
 
-    pub fn clear(&mut self) -> &mut Self {
+    pub(crate) fn clear(&mut self) -> &mut Self {
         self.0.clear();
         self
     }
@@ -146,7 +146,7 @@ impl JsonWriter {
     }
 }
 
-pub trait ToJson {
+pub(crate) trait ToJson {
     fn write(&self, json: &mut JsonWriter);
 }
 
@@ -188,7 +188,7 @@ impl<T: ToJson> ToJson for Option<T> {
 }
 
 /// Returns a float as Java prints it: `100.0`, `1.0E-7`, `-Infinity`.
-pub fn java_float(number: impl Copy + Into<f64> + Debug + UpperExp) -> String {
+pub(crate) fn java_float(number: impl Copy + Into<f64> + Debug + UpperExp) -> String {
     let size = number.into().abs();
     if size == 0.0 || (1e-3..1e7).contains(&size) {
         return format!("{number:?}");
@@ -202,7 +202,7 @@ pub fn java_float(number: impl Copy + Into<f64> + Debug + UpperExp) -> String {
 }
 
 /// Removes the spaces that MySQL prints between the tokens of a JSON document.
-pub fn compact(mut document: String) -> String {
+pub(crate) fn compact(mut document: String) -> String {
     let mut is_in_string = false;
     let mut is_escaped = false;
     document.retain(|character| {

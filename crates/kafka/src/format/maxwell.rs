@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use peer_replication::job::kafka::spec::MaxwellSpec;
-use peer_replication::stream::schema_change::DdlKind;
-use peer_schema::row::error::ValueError;
+use peer_replication::job::kafka::MaxwellSpec;
+use peer_replication::stream::DdlKind;
+use peer_schema::row::ValueError;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::format::column::{Datum, vector_elements};
 use crate::format::declaration::{ColumnDeclaration, declared_columns, default_charset};
@@ -18,7 +18,7 @@ use crate::format::record::{Record, RecordSource, SchemaEvent};
 use crate::format::table::{RawValues, RecordTable, own_key_names};
 
 #[derive(Debug)]
-pub struct MaxwellEnvelope {
+pub(crate) struct MaxwellEnvelope {
     spec: MaxwellSpec,
     /// For each table, the `pk.…` field names used in its record key.
     key_names: Vec<Vec<JsonWriter>>,
@@ -28,7 +28,7 @@ pub struct MaxwellEnvelope {
 }
 
 impl MaxwellEnvelope {
-    pub fn new(spec: &MaxwellSpec, tables: &[RecordTable]) -> Self {
+    pub(crate) fn new(spec: &MaxwellSpec, tables: &[RecordTable]) -> Self {
         let key_name = |name: &str| JsonWriter::new(format!("pk.{}", name.to_lowercase()));
         Self {
             spec: spec.clone(),

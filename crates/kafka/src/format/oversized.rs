@@ -2,8 +2,8 @@
 //!
 //! The row is shortened before it is written, so that the record stays valid in its format and under its schema.
 
-use peer_replication::job::kafka::spec::Oversized;
-use peer_schema::row::error::ValueError;
+use peer_replication::job::kafka::Oversized;
+use peer_schema::row::ValueError;
 
 use crate::format::envelope::{DataEvent, DataOperation};
 use crate::format::json_writer::JsonWriter;
@@ -14,14 +14,14 @@ use crate::format::table::RawValues;
 const KEPT_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Truncation {
+pub(crate) struct Truncation {
     value_bytes_max: usize,
     keeps_beginnings: bool,
 }
 
 impl Truncation {
     /// Returns the shortening attempts that a policy allows, least lossy first. The first attempt omits only the SQL statement.
-    pub fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
         let keeps_beginnings = policy == Oversized::Truncate;
         let next = move |bytes: &usize| {
             let shorter = if keeps_beginnings { bytes / 4 * 3 } else { 0 };
@@ -34,7 +34,7 @@ impl Truncation {
     }
 
     /// Shortens the event, encodes it with `encode`, and lists the shortened columns in a header.
-    pub fn apply(
+    pub(crate) fn apply(
         self,
         event: &DataEvent<'_>,
         encode: impl FnOnce(&DataEvent<'_>) -> Result<Record, ValueError>,

@@ -2,7 +2,7 @@
 //! two topics expects equal keys in matching partitions.
 
 /// Returns the hash of a key. The key's partition is this hash modulo the partition count.
-pub fn partition_hash(key: &[u8]) -> u32 {
+pub(crate) fn partition_hash(key: &[u8]) -> u32 {
     murmur2(key) & 0x7fff_ffff
 }
 

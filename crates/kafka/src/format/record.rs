@@ -1,19 +1,15 @@
 //! Types shared by the Kafka sink and the `encoder`: records, their topics, and the origin of rows and DDL.
 
 use bytes::Bytes;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::TxnPart;
-use peer_replication::stream::log_details::LogAuthor;
-use peer_replication::stream::schema_change::{Ddl, DdlKind};
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::stream::{BinlogPosition, Ddl, DdlKind, LogAuthor, TransactionId, TxnPart};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 /// The headers of a record, as names and values.
 pub type RecordHeaders = Vec<(&'static str, Bytes)>;
 
 /// A table, a warning about its records, and the suggested fix.
-pub type FormatWarning = (TableName, String, String);
+pub(crate) type FormatWarning = (TableName, String, String);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
@@ -30,7 +26,7 @@ pub struct Record {
 
 impl Record {
     /// Returns the size of key, value and headers, without Kafka's framing.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
         self.key.iter().chain(&self.value).map(Bytes::len).chain(headers).sum()
     }
@@ -70,7 +66,7 @@ pub struct RecordSource<'a> {
 
 impl<'a> RecordSource<'a> {
     /// Returns the metadata for an event outside any transaction, at the stream position `position`.
-    pub fn at(position: &'a BinlogPosition, now_us: u64) -> Self {
+    pub(crate) fn at(position: &'a BinlogPosition, now_us: u64) -> Self {
         Self {
             file: &position.file,
             position: position.offset,
@@ -80,7 +76,7 @@ impl<'a> RecordSource<'a> {
     }
 
     /// Returns the metadata that all changes of a transaction share. It excludes the position of each change.
-    pub fn from_transaction(part: &'a TxnPart, now_us: u64) -> Self {
+    pub(crate) fn from_transaction(part: &'a TxnPart, now_us: u64) -> Self {
         let details = part.details.as_deref();
         let source = Self {
             xid: details.and_then(|details| details.xid),
@@ -89,7 +85,7 @@ impl<'a> RecordSource<'a> {
         source.committed(&part.gtid, part.commit_us, details.map(|details| details.author))
     }
 
-    pub fn from_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
+    pub(crate) fn from_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
         Self::at(&ddl.position, now_us).committed(&ddl.gtid, ddl.commit_us, ddl.author)
     }
 
@@ -104,7 +100,7 @@ impl<'a> RecordSource<'a> {
     }
 
     /// Returns this metadata for a DDL statement, with the row-specific fields cleared.
-    pub fn for_ddl(&self) -> Self {
+    pub(crate) fn for_ddl(&self) -> Self {
         Self {
             row: 0,
             thread: None,
@@ -115,7 +111,7 @@ impl<'a> RecordSource<'a> {
 
     /// Returns this metadata for a copied row, which belongs to no transaction and uses the time of the copy as its
     /// timestamp.
-    pub fn for_copy(&self) -> Self {
+    pub(crate) fn for_copy(&self) -> Self {
         Self {
             commit_us: self.now_us,
             file: self.file,
@@ -138,7 +134,7 @@ pub struct ChunkPosition {
 }
 
 impl ChunkPosition {
-    pub fn for_row(self, row_at: usize, rows: usize) -> Self {
+    pub(crate) fn for_row(self, row_at: usize, rows: usize) -> Self {
         let is_first = row_at == 0;
         let is_last = row_at + 1 == rows;
         Self {
@@ -161,7 +157,7 @@ pub struct SchemaEvent<'a> {
 
 impl<'a> SchemaEvent<'a> {
     /// Returns each affected table's most recent name, with its definitions before and after the statement.
-    pub fn named_tables(&self) -> impl Iterator<Item = (&'a TableName, Option<&'a TableSchema>, Option<&'a TableSchema>)> {
+    pub(crate) fn named_tables(&self) -> impl Iterator<Item = (&'a TableName, Option<&'a TableSchema>, Option<&'a TableSchema>)> {
         self.tables
             .iter()
             .filter_map(|&(before, after)| Some((&after.or(before)?.name, before, after)))

@@ -3,8 +3,8 @@
 //! Called by `encoder`. Keys and values are slices of shared blocks, to avoid one allocation per record.
 
 use bytes::{Bytes, BytesMut};
-use peer_replication::job::kafka::spec::Oversized;
-use peer_schema::row::error::ValueError;
+use peer_replication::job::kafka::Oversized;
+use peer_schema::row::ValueError;
 
 use crate::format::envelope::{DataEvent, Envelope};
 use crate::format::json_writer::JsonWriter;
@@ -18,14 +18,14 @@ use crate::format::table::{PartitionRule, RawValues, RecordTable};
 const BLOCK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-pub struct RowRecordWriter {
+pub(crate) struct RowRecordWriter {
     oversized: Oversized,
     json: JsonWriter,
     block: BytesMut,
 }
 
 impl RowRecordWriter {
-    pub fn new(oversized: Oversized) -> Self {
+    pub(crate) fn new(oversized: Oversized) -> Self {
         Self {
             oversized,
             json: JsonWriter::default(),
@@ -34,7 +34,12 @@ impl RowRecordWriter {
     }
 
     /// Returns a row's record. The record exceeds `bytes_max` only if the `oversized` policy cannot shorten it enough.
-    pub fn record(&mut self, format: &dyn Envelope, event: &DataEvent<'_>, bytes_max: usize) -> Result<Record, ValueError> {
+    pub(crate) fn record(
+        &mut self,
+        format: &dyn Envelope,
+        event: &DataEvent<'_>,
+        bytes_max: usize,
+    ) -> Result<Record, ValueError> {
         let mut record = self.whole_record(format, event)?;
         for attempt in Truncation::attempts(self.oversized, bytes_max) {
             if record.bytes() + format.reserved_bytes() <= bytes_max {
@@ -46,7 +51,7 @@ impl RowRecordWriter {
     }
 
     /// Whether an update must be written as a delete and an insert, because it changes the row's key or partition.
-    pub fn moves_row(
+    pub(crate) fn moves_row(
         &mut self,
         format: &dyn Envelope,
         table: &RecordTable,

@@ -2,11 +2,10 @@
 
 use std::fmt::Display;
 
-use peer_replication::job::kafka::spec::{ColumnLists, Partitioning, RecordSpec};
-use peer_schema::row::layout::{Row, RowLayout};
+use peer_replication::job::kafka::{ColumnLists, Partitioning, RecordSpec};
+use peer_schema::row::{Row, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnRole, TableSchema};
 
 use crate::format::column::RecordColumn;
 use crate::format::declaration::declared_columns;
@@ -17,17 +16,17 @@ use crate::format::record::{FormatWarning, Record};
 use crate::format::topic_list::TopicList;
 
 /// The raw bytes of each column of a row; `None` for NULL.
-pub type RawValues<'a> = [Option<&'a [u8]>];
+pub(crate) type RawValues<'a> = [Option<&'a [u8]>];
 
 #[derive(Debug)]
-pub enum PartitionRule {
+pub(crate) enum PartitionRule {
     Table,
     Key,
     Columns(Vec<usize>),
 }
 
 #[derive(Debug)]
-pub struct RecordTable {
+pub(crate) struct RecordTable {
     index: usize,
     schema: TableSchema,
     full_name: String,
@@ -40,7 +39,12 @@ pub struct RecordTable {
 
 impl RecordTable {
     /// Builds the table that has position `index` among the encoder's tables, and registers its topic.
-    pub fn new(index: usize, schema: &TableSchema, spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(
+        index: usize,
+        schema: &TableSchema,
+        spec: &RecordSpec,
+        topics: &mut TopicList,
+    ) -> Result<Self, FormatError> {
         let name = &schema.name;
         let columns = declared_columns(schema).map(|(column, declaration)| RecordColumn::new(name, column, declaration));
         let mut key = selected_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
@@ -72,50 +76,50 @@ impl RecordTable {
     }
 
     /// Returns the table's index in the encoder. Formats use it to look up their per-table state.
-    pub fn index(&self) -> usize {
+    pub(crate) fn index(&self) -> usize {
         self.index
     }
 
-    pub fn schema(&self) -> &TableSchema {
+    pub(crate) fn schema(&self) -> &TableSchema {
         &self.schema
     }
 
-    pub fn name(&self) -> &TableName {
+    pub(crate) fn name(&self) -> &TableName {
         &self.schema.name
     }
 
     /// Returns `schema.table`.
-    pub fn full_name(&self) -> &str {
+    pub(crate) fn full_name(&self) -> &str {
         &self.full_name
     }
 
-    pub fn columns(&self) -> &[RecordColumn] {
+    pub(crate) fn columns(&self) -> &[RecordColumn] {
         &self.columns
     }
 
     /// Returns the ordinals of the columns in a record's key. There are none if the table has no key.
-    pub fn key(&self) -> &[usize] {
+    pub(crate) fn key(&self) -> &[usize] {
         &self.key
     }
 
-    pub fn key_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
         self.key.iter().map(|at| self.columns[*at].name())
     }
 
-    pub fn partition_rule(&self) -> &PartitionRule {
+    pub(crate) fn partition_rule(&self) -> &PartitionRule {
         &self.partition_rule
     }
 
-    pub fn partition_hash(&self) -> u32 {
+    pub(crate) fn partition_hash(&self) -> u32 {
         partition_hash(self.full_name.as_bytes())
     }
 
-    pub fn topic(&self) -> usize {
+    pub(crate) fn topic(&self) -> usize {
         self.topic
     }
 
     /// Returns the ordinals of the columns that determine a record's key and partition.
-    pub fn routing_columns(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn routing_columns(&self) -> impl Iterator<Item = usize> {
         let chosen = match &self.partition_rule {
             PartitionRule::Columns(columns) => columns.as_slice(),
             PartitionRule::Table | PartitionRule::Key => &[],
@@ -123,13 +127,13 @@ impl RecordTable {
         self.key.iter().chain(chosen).copied()
     }
 
-    pub fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
+    pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
         self.layout.values(row).map_err(|error| self.corrupt_row(error))
     }
 
     /// Returns a record that concerns the whole table. If the table's rows all go to one partition, the record goes there too,
     /// and so stays in order with them. Otherwise it goes to partition 0.
-    pub fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
+    pub(crate) fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
         Record {
             topic: self.topic,
             partition_hash: match self.partition_rule {
@@ -142,7 +146,7 @@ impl RecordTable {
         }
     }
 
-    pub fn corrupt_row(&self, reason: impl Display) -> FormatError {
+    pub(crate) fn corrupt_row(&self, reason: impl Display) -> FormatError {
         FormatError::DamagedRow {
             table: self.name().clone(),
             reason: reason.to_string(),
@@ -150,7 +154,7 @@ impl RecordTable {
     }
 
     /// Returns the table's warnings that apply to every format.
-    pub fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
         let fix = "convert the column to utf8mb4 if it contains any of the characters listed in docs/reference/kafka-formats.md";
         let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
         of_charsets
@@ -176,7 +180,7 @@ impl RecordTable {
 }
 
 /// Returns the column names of the table's MySQL key.
-pub fn own_key_names(table: &TableSchema) -> impl Iterator<Item = &str> {
+pub(crate) fn own_key_names(table: &TableSchema) -> impl Iterator<Item = &str> {
     own_key(table).into_iter().map(|at| table.columns[at].name.as_str())
 }
 

@@ -1,18 +1,18 @@
 //! Dates and times as numbers since the epoch and as text. A TIMESTAMP is always in UTC.
 
-use peer_replication::job::kafka::spec::ZeroDates;
-use peer_schema::filter::temporal::{parse_date_time, parse_time};
-use peer_schema::row::temporal::DateTimeValue;
-use peer_schema::table::schema::ColumnKind;
+use peer_replication::job::kafka::ZeroDates;
+use peer_schema::filter::{parse_date_time, parse_time};
+use peer_schema::row::DateTimeValue;
+use peer_schema::table::ColumnKind;
 use time::{Date, Month, OffsetDateTime};
 
 use crate::format::json_writer::JsonWriter;
 
-pub const SECOND_US: i64 = 1_000_000;
-pub const DAY_US: i64 = 86_400 * SECOND_US;
+pub(crate) const SECOND_US: i64 = 1_000_000;
+pub(crate) const DAY_US: i64 = 86_400 * SECOND_US;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TemporalKind {
+pub(crate) enum TemporalKind {
     Date,
     Time,
     DateTime,
@@ -21,7 +21,7 @@ pub enum TemporalKind {
 
 impl TemporalKind {
     /// Returns a column's temporal kind and fractional seconds precision; `None` if it is not a date or time.
-    pub fn of(kind: &ColumnKind) -> Option<(Self, u8)> {
+    pub(crate) fn of(kind: &ColumnKind) -> Option<(Self, u8)> {
         match *kind {
             ColumnKind::Date => Some((Self::Date, 0)),
             ColumnKind::Time { fsp } => Some((Self::Time, fsp)),
@@ -33,7 +33,7 @@ impl TemporalKind {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct TemporalValue {
+pub(crate) struct TemporalValue {
     pub kind: TemporalKind,
     /// Year, month and day, each of which may be 0. For a `TIME`, this is 1970-01-01.
     pub date: (u16, u8, u8),
@@ -42,7 +42,7 @@ pub struct TemporalValue {
 }
 
 impl TemporalValue {
-    pub fn new(kind: TemporalKind, value: DateTimeValue) -> Self {
+    pub(crate) fn new(kind: TemporalKind, value: DateTimeValue) -> Self {
         let seconds = (i64::from(value.hours) * 60 + i64::from(value.minutes)) * 60 + i64::from(value.seconds);
         Self {
             kind,
@@ -51,11 +51,11 @@ impl TemporalValue {
         }
     }
 
-    pub fn epoch(kind: TemporalKind) -> Self {
+    pub(crate) fn epoch(kind: TemporalKind) -> Self {
         Self::new(kind, DateTimeValue::date(1970, 1, 1))
     }
 
-    pub fn time(time_us: i64) -> Self {
+    pub(crate) fn time(time_us: i64) -> Self {
         Self {
             time_us,
             ..Self::epoch(TemporalKind::Time)
@@ -63,7 +63,7 @@ impl TemporalValue {
     }
 
     /// Parses a literal in MySQL's output format. An invalid date or time becomes the zero value.
-    pub fn parse(kind: TemporalKind, text: &str) -> Self {
+    pub(crate) fn parse(kind: TemporalKind, text: &str) -> Self {
         match kind {
             TemporalKind::Time => Self::time(parse_time(text).unwrap_or_default()),
             _ => Self::new(kind, parse_date_time(text).unwrap_or_default()),
@@ -71,7 +71,7 @@ impl TemporalValue {
     }
 
     /// Returns the value as microseconds since the Unix epoch. Returns `None` if the date is not a valid calendar date.
-    pub fn since_epoch_us(self) -> Option<i64> {
+    pub(crate) fn since_epoch_us(self) -> Option<i64> {
         let (year, month, day) = self.date;
         let date = Date::from_calendar_date(year.into(), Month::try_from(month).ok()?, day).ok()?;
         let days = date.to_julian_day() - const { OffsetDateTime::UNIX_EPOCH.to_julian_day() };
@@ -79,25 +79,25 @@ impl TemporalValue {
     }
 
     /// Returns hours, minutes, seconds and microseconds, each with the sign of the time.
-    pub fn clock(self) -> [i64; 4] {
+    pub(crate) fn clock(self) -> [i64; 4] {
         let seconds = self.time_us / SECOND_US;
         [seconds / 3600, seconds / 60 % 60, seconds % 60, self.time_us % SECOND_US]
     }
 
     /// Returns the minimum number of fractional digits that represents the value exactly.
-    pub fn digits_needed(self) -> u8 {
+    pub(crate) fn digits_needed(self) -> u8 {
         (0..6).find(|digits| self.time_us % last_digit_us(*digits) == 0).unwrap_or(6)
     }
 
     /// Writes the text that MySQL prints.
-    pub fn write_sql(self, digits: u8, zero_dates: ZeroDates, json: &mut JsonWriter) -> &mut JsonWriter {
+    pub(crate) fn write_sql(self, digits: u8, zero_dates: ZeroDates, json: &mut JsonWriter) -> &mut JsonWriter {
         if zero_dates == ZeroDates::Null && self.date == (0, 0, 0) {
             return json.raw("null");
         }
         self.write_parts(" ", digits, json.raw("\"")).raw("\"")
     }
 
-    pub fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
+    pub(crate) fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
         self.write_parts("T", digits, json.raw("\"")).raw("Z\"")
     }
 

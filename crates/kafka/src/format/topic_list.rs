@@ -8,7 +8,7 @@ use crate::format::error::FormatError;
 use crate::format::record::{Record, TopicUse};
 
 #[derive(Debug, Default)]
-pub struct TopicList {
+pub(crate) struct TopicList {
     topics: Vec<TopicUse>,
     /// Each topic's index and a description of its content. The map key is the topic name with `.` replaced by `_`, because
     /// brokers reject two names that differ only in these characters.
@@ -18,7 +18,7 @@ pub struct TopicList {
 
 impl TopicList {
     /// Adds a topic for `content`, unless it is there already, and returns its index.
-    pub fn add(&mut self, name: String, content: &str, needs_one_partition: bool) -> Result<usize, FormatError> {
+    pub(crate) fn add(&mut self, name: String, content: &str, needs_one_partition: bool) -> Result<usize, FormatError> {
         if !is_topic_name(&name) {
             return Err(FormatError::TopicName { topic: name });
         }
@@ -41,25 +41,25 @@ impl TopicList {
         Ok(*at)
     }
 
-    pub fn as_slice(&self) -> &[TopicUse] {
+    pub(crate) fn as_slice(&self) -> &[TopicUse] {
         &self.topics
     }
 
-    pub fn mark_keyless(&mut self, topic: usize) {
+    pub(crate) fn mark_keyless(&mut self, topic: usize) {
         self.topics[topic].has_keyless_records = true;
     }
 
-    pub fn limit(&mut self, topic: usize, bytes_max: usize) {
+    pub(crate) fn limit(&mut self, topic: usize, bytes_max: usize) {
         self.record_bytes_max.insert(topic, bytes_max);
     }
 
     /// Returns a topic's record size limit in bytes, or `usize::MAX` if no limit was set.
-    pub fn bytes_max(&self, topic: usize) -> usize {
+    pub(crate) fn bytes_max(&self, topic: usize) -> usize {
         self.record_bytes_max.get(&topic).copied().unwrap_or(usize::MAX)
     }
 
     /// Returns an error for the first record that exceeds its topic's size limit.
-    pub fn check_sizes(&self, records: &[Record]) -> Result<(), FormatError> {
+    pub(crate) fn check_sizes(&self, records: &[Record]) -> Result<(), FormatError> {
         match records.iter().find(|record| record.bytes() > self.bytes_max(record.topic)) {
             None => Ok(()),
             Some(record) => Err(FormatError::TooLarge {

@@ -7,7 +7,7 @@ use crate::format::record::RecordSource;
 
 /// Numbers the events of one transaction. It holds one count for each table that the transaction changes.
 #[derive(Debug)]
-pub struct TransactionEvents {
+pub(crate) struct TransactionEvents {
     id: JsonWriter,
     events: u64,
     events_by_table: BTreeMap<String, u64>,
@@ -15,14 +15,14 @@ pub struct TransactionEvents {
 
 /// An event's 1-based position within its transaction.
 #[derive(Clone, Copy, Debug)]
-pub struct EventOrder<'a> {
+pub(crate) struct EventOrder<'a> {
     pub transaction_id: &'a JsonWriter,
     pub in_transaction: u64,
     pub in_table: u64,
 }
 
 impl TransactionEvents {
-    pub fn new(source: &RecordSource<'_>) -> Self {
+    pub(crate) fn new(source: &RecordSource<'_>) -> Self {
         let id = match source.gtid {
             Some(gtid) => gtid.to_string(),
             None => format!("file={},pos={}", source.file, source.position),
@@ -35,7 +35,7 @@ impl TransactionEvents {
     }
 
     /// Counts an event. Tables are identified by name, so that merged shards count as one table.
-    pub fn count(&mut self, table: &str) -> EventOrder<'_> {
+    pub(crate) fn count(&mut self, table: &str) -> EventOrder<'_> {
         let in_table = match self.events_by_table.get_mut(table) {
             Some(events) => events,
             None => self.events_by_table.entry(table.to_owned()).or_default(),
@@ -49,15 +49,15 @@ impl TransactionEvents {
         }
     }
 
-    pub fn id(&self) -> &JsonWriter {
+    pub(crate) fn id(&self) -> &JsonWriter {
         &self.id
     }
 
-    pub fn events(&self) -> u64 {
+    pub(crate) fn events(&self) -> u64 {
         self.events
     }
 
-    pub fn events_by_table(&self) -> &BTreeMap<String, u64> {
+    pub(crate) fn events_by_table(&self) -> &BTreeMap<String, u64> {
         &self.events_by_table
     }
 }

@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
-use peer_replication::ownership::crash_backoff::DEATH_AFTER_MAX;
-use peer_replication::ownership::fence::{AcquireRequest, FenceRow};
+use peer_replication::ownership::{AcquireRequest, DEATH_AFTER_MAX, FenceRow};
 use peer_replication::text::wall_time::rfc3339;
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +43,7 @@ pub struct FenceRecord {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum FenceRefusal {
+pub(crate) enum FenceRefusal {
     /// The job was purged from this topic.
     Purged,
     /// The topic belongs to this other job.
@@ -64,7 +63,7 @@ impl FenceRecord {
     ///
     /// # Errors
     /// The peer may not acquire the job.
-    pub fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
+    pub(crate) fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
         let own = match found {
             Some(found) if found.belongs_to(request) => Some(found),
             Some(found) => found.require_free_for(request).map(|()| None)?,
@@ -99,33 +98,33 @@ impl FenceRecord {
     }
 
     /// Whether the requesting job created this fence, and therefore owns the progress in the topic.
-    pub fn belongs_to(&self, request: &AcquireRequest) -> bool {
+    pub(crate) fn belongs_to(&self, request: &AcquireRequest) -> bool {
         self.job() == request.job && self.cluster_id == request.cluster_id && self.instance == request.instance
     }
 
     /// Whether the topic holds the progress of a job with this name that has not been purged.
-    pub fn has_progress_of(&self, job: &JobName) -> bool {
+    pub(crate) fn has_progress_of(&self, job: &JobName) -> bool {
         self.job == *job && !self.is_purged
     }
 
-    pub fn is_purged(&self) -> bool {
+    pub(crate) fn is_purged(&self) -> bool {
         self.is_purged
     }
 
-    pub fn job(&self) -> JobId {
+    pub(crate) fn job(&self) -> JobId {
         JobId::new(self.job.clone(), self.incarnation)
     }
 
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    pub fn crash_count(&self) -> u32 {
+    pub(crate) fn crash_count(&self) -> u32 {
         self.deaths
     }
 
     /// Returns the fence as a `FenceRow`, the form that all sinks share.
-    pub fn row(&self, now_ms: u64) -> FenceRow {
+    pub(crate) fn row(&self, now_ms: u64) -> FenceRow {
         FenceRow {
             cluster_id: self.cluster_id.clone(),
             instance: self.instance.clone(),
@@ -141,18 +140,18 @@ impl FenceRecord {
     }
 
     /// Records that progress was committed at `at_ms`. The time is kept only if `epoch` is the fence's current epoch.
-    pub fn record_commit(&mut self, epoch: Epoch, at_ms: u64) {
+    pub(crate) fn record_commit(&mut self, epoch: Epoch, at_ms: u64) {
         self.committed_ms = (epoch == self.epoch).then_some(at_ms);
     }
 
     /// Records the peer that runs the next source task, and returns that task's epoch.
-    pub fn record_source(&mut self, source: NodeId) -> SourceEpoch {
+    pub(crate) fn record_source(&mut self, source: NodeId) -> SourceEpoch {
         (self.source, self.src_epoch) = (Some(source), SourceEpoch(self.src_epoch.0 + 1));
         self.src_epoch
     }
 
     #[must_use]
-    pub fn released(&self) -> Self {
+    pub(crate) fn released(&self) -> Self {
         Self {
             owner: None,
             owner_name: String::new(),
@@ -162,7 +161,7 @@ impl FenceRecord {
 
     /// Returns the fence after the requesting peer has run `stop --fence`.
     #[must_use]
-    pub fn fenced_out(&self, request: &AcquireRequest) -> Self {
+    pub(crate) fn fenced_out(&self, request: &AcquireRequest) -> Self {
         Self {
             owner_name: format!("stop --fence on {}", request.owner_name),
             ..self.ended()
@@ -171,7 +170,7 @@ impl FenceRecord {
 
     /// Returns the fence after the requesting job has adopted the stored progress.
     #[must_use]
-    pub fn adopted(&self, request: &AcquireRequest) -> Self {
+    pub(crate) fn adopted(&self, request: &AcquireRequest) -> Self {
         Self {
             incarnation: request.job.incarnation,
             cluster_id: request.cluster_id.clone(),
@@ -181,7 +180,7 @@ impl FenceRecord {
     }
 
     #[must_use]
-    pub fn purged(&self) -> Self {
+    pub(crate) fn purged(&self) -> Self {
         Self {
             is_purged: true,
             ..self.ended()
@@ -200,7 +199,7 @@ impl FenceRecord {
     ///
     /// # Errors
     /// The topic is not available to the requesting job.
-    pub fn require_free_for(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
+    pub(crate) fn require_free_for(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
         let is_same_job = self.cluster_id == request.cluster_id && self.job == request.job.name;
         if is_same_job && self.incarnation > request.job.incarnation && request.epoch_seen > Epoch(0) {
             Err(FenceRefusal::Superseded {
@@ -244,7 +243,7 @@ fn between(one_ms: u64, other_ms: u64) -> Duration {
 pub mod tests {
     use super::*;
 
-    pub fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {
+    pub(crate) fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {
         AcquireRequest {
             job: JobId {
                 name: JobName("orders".into()),
@@ -260,7 +259,7 @@ pub mod tests {
         }
     }
 
-    pub fn first() -> FenceRecord {
+    pub(crate) fn first() -> FenceRecord {
         FenceRecord::acquired(None, &request("a", 1, 0), 0).unwrap()
     }
 

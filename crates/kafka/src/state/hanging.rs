@@ -16,7 +16,7 @@ pub struct HangingTransaction {
 
 /// The most recent transaction with a given transactional id. The coordinator does not remember earlier transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LastTransaction {
+pub(crate) struct LastTransaction {
     /// The producer epoch of the transaction's records, which is unique to that transaction.
     pub producer_epoch: i32,
     pub is_committed: bool,
@@ -24,7 +24,7 @@ pub struct LastTransaction {
 
 impl HangingTransaction {
     /// Returns whether these records belong to `last`. If not, it is no longer known whether they were committed or aborted.
-    pub fn is_part_of(&self, last: LastTransaction) -> bool {
+    pub(crate) fn is_part_of(&self, last: LastTransaction) -> bool {
         last.producer_epoch == self.producer_epoch
     }
 }

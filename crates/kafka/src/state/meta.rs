@@ -7,13 +7,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use peer_replication::ids::{Epoch, Seq};
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::catalog::Catalog;
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::position::Position;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::scope::JobScope;
+use peer_replication::stream::{
+    BinlogPosition, Catalog, CopyRow, Fingerprint, Position, Progress, TransactionId, TransactionSet,
+};
 use peer_schema::sql::name::{TableName, quoted};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,14 +19,14 @@ use crate::state::fence::FenceRecord;
 
 /// The key of the marker record that a new owner writes in order to find the end of the topic. The record's value is the
 /// transactional id and a random number.
-pub const TAKEOVER: &str = "takeover";
+pub(crate) const TAKEOVER: &str = "takeover";
 const FENCE: &str = "fence";
 const PROGRESS: &str = "progress";
 const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
 
 /// A record to write: its key, and its value or `None` for a tombstone.
-pub type MetaRecord = (String, Option<Bytes>);
+pub(crate) type MetaRecord = (String, Option<Bytes>);
 
 /// Partially committed source transactions, keyed by GTID, with the number of committed changes per table.
 pub type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
@@ -130,7 +127,7 @@ impl MetaContent {
     }
 
     /// Returns tombstones for every key except the fence.
-    pub fn tombstones(&self) -> Vec<MetaRecord> {
+    pub(crate) fn tombstones(&self) -> Vec<MetaRecord> {
         self.0
             .keys()
             .filter(|key| *key != FENCE)
@@ -140,7 +137,7 @@ impl MetaContent {
 
     /// Returns the records that bring the topic's table definitions and copy state in line with `progress`. They also store the
     /// partition count of each topic in `partitions`, but a count that is already stored is kept.
-    pub fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
+    pub(crate) fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
         let names = TablesValue {
             tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
             copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
@@ -167,7 +164,7 @@ impl MetaContent {
     }
 
     /// Updates the content with records that have been committed.
-    pub fn apply(&mut self, records: Vec<MetaRecord>) {
+    pub(crate) fn apply(&mut self, records: Vec<MetaRecord>) {
         for (key, value) in records {
             match value {
                 Some(value) => self.0.insert(key, value),
@@ -183,20 +180,20 @@ impl MetaContent {
 }
 
 /// Returns the GTIDs of the partially committed transactions.
-pub fn gtids_of(split: &SplitTransactions) -> TransactionSet {
+pub(crate) fn gtids_of(split: &SplitTransactions) -> TransactionSet {
     split.keys().filter_map(|text| TransactionId::parse(text).ok()).collect()
 }
 
-pub fn fence_record(fence: &FenceRecord) -> MetaRecord {
+pub(crate) fn fence_record(fence: &FenceRecord) -> MetaRecord {
     record(FENCE, fence)
 }
 
-pub fn copy_record(row: &CopyRow) -> MetaRecord {
+pub(crate) fn copy_record(row: &CopyRow) -> MetaRecord {
     record(&key_of("copy", &row.table), row)
 }
 
 /// Returns the record that stores the stream's progress, written by the owner of `epoch` at `at_ms`.
-pub fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
+pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
     let value = ProgressValue {
         commit_seq: progress.seq,
         epoch,
@@ -228,7 +225,7 @@ fn key_of(kind: &str, name: &TableName) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::table::schema::TableSchema;
+    use peer_schema::table::TableSchema;
 
     use super::*;
     use crate::state::fence::tests::first;

@@ -2,8 +2,12 @@
 //!
 //! The `kafka` module performs the I/O, and `format` defines the record formats.
 
-pub mod fence;
-pub mod hanging;
-pub mod meta;
-pub mod split;
-pub mod table_changes;
+pub(crate) mod fence;
+pub(crate) mod hanging;
+pub(crate) mod meta;
+pub(crate) mod split;
+pub(crate) mod table_changes;
+
+pub use fence::FenceRecord;
+pub use hanging::HangingTransaction;
+pub use meta::{CorruptMeta, MetaContent, SplitTransactions};

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 #[derive(Debug, Default)]
-pub struct ChangeCounts(BTreeMap<SchemaId, Count>);
+pub(crate) struct ChangeCounts(BTreeMap<SchemaId, Count>);
 
 #[derive(Debug, Default)]
 struct Count {
@@ -20,7 +20,7 @@ struct Count {
 impl ChangeCounts {
     /// Returns the initial counts for a transaction. `committed` is the number of changes per table that were committed
     /// before the stream restarted.
-    pub fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
+    pub(crate) fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
         let count = |(name, changes): &(TableName, u64)| {
             let (id, _) = (0..).zip(tables).find(|(_, table)| table.name == *name)?;
             Some((
@@ -35,18 +35,18 @@ impl ChangeCounts {
     }
 
     /// Counts the table's next change. Returns false if that change was already committed before the stream restarted.
-    pub fn is_next_new(&mut self, table: SchemaId) -> bool {
+    pub(crate) fn is_next_new(&mut self, table: SchemaId) -> bool {
         let count = self.0.entry(table).or_default();
         count.seen += 1;
         count.seen > count.committed_before
     }
 
-    pub fn seen(&self) -> u64 {
+    pub(crate) fn seen(&self) -> u64 {
         self.0.values().map(|count| count.seen).sum()
     }
 
     /// Returns how many of each table's changes have been written, including those written before the stream restarted.
-    pub fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
+    pub(crate) fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
         let named = |(id, count): (&SchemaId, &Count)| {
             Some((
                 tables.get(id.0 as usize)?.name.clone(),

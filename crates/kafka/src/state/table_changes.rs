@@ -3,25 +3,21 @@
 //! Used by `applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
 //! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
 
+use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change::mismatch_reason;
-use peer_replication::ddl::outcome::DdlOutcome;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::stream::progress::{CopyRow, ExistingRowsAction, Progress};
-use peer_replication::stream::schema_change::{Ddl, DdlStep, Replacement, key_differs};
-use peer_replication::stream::scope_change::ScopeChange;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::safety::{Circumstances, row_risk};
+use peer_replication::diagnostic::Fault;
+use peer_replication::scope::TableSelector;
+use peer_replication::stream::{CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, ScopeChange, key_differs};
+use peer_schema::definition::{Circumstances, TableChange, row_risk};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::reshape;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::{TableSchema, reshape};
 
 /// Returns the progress after a schema change, and the tables that must be copied again.
 ///
 /// # Errors
 /// The rule for the new name of a table does not match its columns.
-pub fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
+pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
     let mut outcome = DdlOutcome::begin(before, ddl, wanted);
     let mut copied = Vec::new();
     for step in &ddl.steps {
@@ -131,7 +127,7 @@ fn apply(
 }
 
 /// Returns the progress after a change to the job's tables or a resync request.
-pub fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
+pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
     let begun = |by: &Replacement| CopyRow {
         since: by.since.clone(),
         old_rows: old_rows(table_of(before, &by.table.name)),
@@ -141,12 +137,12 @@ pub fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
 }
 
 /// Whether a schema change alters the keys of a table's records.
-pub fn changes_keys(before: &TableSchema, after: &TableSchema) -> bool {
+pub(crate) fn changes_keys(before: &TableSchema, after: &TableSchema) -> bool {
     before.key_names() != after.key_names() || before.key.is_some() && key_differs(before, after)
 }
 
 /// Returns the definitions of each affected table before and after a schema change, in the form that consumers see.
-pub fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
+pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
     let is_renamed = ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
     let names = ddl.steps.iter().flat_map(|step| match step {
         DdlStep::Rename { moved, .. } => moved.iter().map(|(from, to)| (from, to.as_ref())).collect(),

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use peer_replication::cutover::server_command::SourceViolation;
+use peer_replication::cutover::SourceViolation;
 use peer_replication::job::database::address;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::scope::TableSelector;
+use peer_replication::stream::{BinlogPosition, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
 use tokio::time::{sleep, timeout};
 

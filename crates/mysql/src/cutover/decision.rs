@@ -3,9 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use peer_replication::cutover::decision::{CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
-use peer_replication::cutover::server_command::CutoverParams;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
+use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::quote;
 
 use crate::activity::{self, Process};

@@ -4,11 +4,10 @@ pub mod closed_source;
 mod decision;
 mod survey;
 
-use peer_replication::cutover::inventory::ItemFilter;
-use peer_replication::cutover::server_command::{ServerCommand, ServerReply};
+use peer_replication::cutover::{ItemFilter, ServerCommand, ServerReply};
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::scope::protected_schemas::trial_schema;
-use peer_replication::stream::transaction_set::PositionForm;
+use peer_replication::scope::trial_schema;
+use peer_replication::stream::PositionForm;
 use peer_schema::quote;
 
 use crate::cutover::decision::LockedDecision;

@@ -2,7 +2,7 @@
 //! despite `read_only`.
 
 use peer_replication::cutover::definers::{StoredProgram, unfenced};
-use peer_replication::cutover::server_command::{ObjectKind, ServerObject, ServerSurvey};
+use peer_replication::cutover::{ObjectKind, ServerObject, ServerSurvey};
 use peer_schema::quote::{self, text_list};
 
 use crate::activity::{self, Process};

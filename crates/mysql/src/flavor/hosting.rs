@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The global variables that `Hosting::recognize` uses to identify a service.
-pub const MARKERS: [&str; 5] = [
+pub(crate) const MARKERS: [&str; 5] = [
     "basedir",
     "aurora_version",
     "cloudsql_iam_authentication",
@@ -12,7 +12,7 @@ pub const MARKERS: [&str; 5] = [
 ];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::Display)]
-pub enum Hosting {
+pub(crate) enum Hosting {
     #[default]
     #[strum(to_string = "a self-managed server")]
     SelfManaged,
@@ -31,7 +31,7 @@ pub enum Hosting {
 impl Hosting {
     /// Identifies the service that hosts a server. `address` is `host:port`, `version` is `VERSION()`, and `variables` holds the
     /// values of those `MARKERS` that exist on the server.
-    pub fn recognize(address: &str, version: &str, variables: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn recognize(address: &str, version: &str, variables: &BTreeMap<String, String>) -> Self {
         let has = |name: &str| variables.contains_key(name);
         let is_at = |domain: &str| address.to_lowercase().contains(&format!(".{domain}:"));
         let basedir = variables.get("basedir").map_or("", String::as_str);
@@ -51,7 +51,7 @@ impl Hosting {
     }
 
     /// Whether binlog retention is set by `binlog retention hours`, as shown by `mysql.rds_show_configuration`.
-    pub fn has_rds_procedures(self) -> bool {
+    pub(crate) fn has_rds_procedures(self) -> bool {
         matches!(self, Self::Rds | Self::Aurora)
     }
 

@@ -6,31 +6,28 @@
 use std::fmt;
 
 use itertools::Itertools;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
-use peer_schema::definition::collation::SqlCollation;
-use peer_schema::definition::index::IndexKind;
-use peer_schema::definition::server::{Family, ServerVersion};
-use peer_schema::definition::session::{DdlSession, sql_mode};
+use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_schema::definition::{DdlSession, Family, IndexKind, ServerVersion, SqlCollation, sql_mode};
 use peer_schema::quote;
 use peer_schema::sql::token::ParseMode;
 use peer_schema::sql::versioned_comment;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::flavor::hosting::Hosting;
 
-pub mod hosting;
+pub(crate) mod hosting;
 
-pub const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 or later";
-pub const NEWEST_TESTED: &str = "MySQL 9.7 or MariaDB 11.8";
+pub(crate) const SUPPORTED: &str = "MySQL 5.7 or later, or MariaDB 10.6 or later";
+pub(crate) const NEWEST_TESTED: &str = "MySQL 9.7 or MariaDB 11.8";
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
-pub const UTF8MB4_GENERAL_CI: u16 = 45;
+pub(crate) const UTF8MB4_GENERAL_CI: u16 = 45;
 const UTF8MB4_0900_AI_CI: u16 = 255;
 /// Servers that speak the MySQL protocol but have no compatible binary log.
 const MYSQL_EMULATORS: [&str; 5] = ["tidb", "oceanbase", "vitess", "doris", "clickhouse"];
 /// Error codes for a statement that exceeded the limit set by `Flavor::time_limited`.
-pub const TIME_LIMIT_EXCEEDED: [u16; 2] = [3024, 1969];
+pub(crate) const TIME_LIMIT_EXCEEDED: [u16; 2] = [3024, 1969];
 /// Errors that `Flavor::failing_expression` raises.
-pub const FAILING_EXPRESSION: [u16; 2] = [3141, 1242];
+pub(crate) const FAILING_EXPRESSION: [u16; 2] = [3141, 1242];
 /// A kind and version of server. The default is a self-managed MySQL 8.0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flavor {
@@ -48,7 +45,7 @@ impl fmt::Display for Flavor {
 /// Identity.
 impl Flavor {
     /// Reads `VERSION()`; `None` if the server is not supported.
-    pub fn new(version: &str) -> Option<Self> {
+    pub(crate) fn new(version: &str) -> Option<Self> {
         let text = version.to_lowercase();
         let family = if text.contains("mariadb") {
             Family::MariaDb
@@ -67,11 +64,11 @@ impl Flavor {
     }
 
     #[must_use]
-    pub fn hosted(self, hosting: Hosting) -> Self {
+    pub(crate) fn hosted(self, hosting: Hosting) -> Self {
         Self { hosting, ..self }
     }
 
-    pub fn hosting(self) -> Hosting {
+    pub(crate) fn hosting(self) -> Hosting {
         self.hosting
     }
 
@@ -80,7 +77,7 @@ impl Flavor {
     }
 
     /// Whether the server's release series is later than `NEWEST_TESTED`.
-    pub fn is_newer_than_tested(self) -> bool {
+    pub(crate) fn is_newer_than_tested(self) -> bool {
         self.server.is_mysql_at_least(90_800) || self.server.is_mariadb_at_least(110_900)
     }
 
@@ -88,12 +85,12 @@ impl Flavor {
         !self.server.is_mariadb() && self.server.number < 80_000
     }
 
-    pub fn is_same_family(self, other: Self) -> bool {
+    pub(crate) fn is_same_family(self, other: Self) -> bool {
         self.server.family == other.server.family
     }
 
     /// Whether this server is an earlier release series of the same product as `other`.
-    pub fn is_older_than(self, other: Self) -> bool {
+    pub(crate) fn is_older_than(self, other: Self) -> bool {
         self.is_same_family(other) && self.server.number / 100 < other.server.number / 100
     }
 }
@@ -101,7 +98,7 @@ impl Flavor {
 /// Sessions and administration.
 impl Flavor {
     /// Whether this server has the given system variable. Only variables that some supported servers lack are checked.
-    pub fn has_variable(self, name: &str) -> bool {
+    pub(crate) fn has_variable(self, name: &str) -> bool {
         match name {
             "server_uuid" | "gtid_mode" | "gtid_next" | "rbr_exec_mode" | "super_read_only" | "offline_mode"
             | "old_alter_table" => !self.server.is_mariadb(),
@@ -118,7 +115,7 @@ impl Flavor {
 
     /// Returns one `SET SESSION` statement for assignments such as `autocommit = 1`. Variables that the server lacks are
     /// skipped.
-    pub fn session_settings<S: AsRef<str>>(self, assignments: &[S]) -> String {
+    pub(crate) fn session_settings<S: AsRef<str>>(self, assignments: &[S]) -> String {
         let is_known = |assignment: &&str| self.has_variable(assignment.split(' ').next().unwrap_or_default());
         format!(
             "SET SESSION {}",
@@ -127,7 +124,7 @@ impl Flavor {
     }
 
     /// Returns an SQL expression for a boolean global variable, or 0 if the server lacks the variable.
-    pub fn global_or_off(self, name: &str) -> String {
+    pub(crate) fn global_or_off(self, name: &str) -> String {
         if self.has_variable(name) {
             format!("@@GLOBAL.{name}")
         } else {
@@ -136,12 +133,12 @@ impl Flavor {
     }
 
     /// Whether `SET PERSIST` exists.
-    pub fn can_persist(self) -> bool {
+    pub(crate) fn can_persist(self) -> bool {
         self.has_variable("persisted_globals_load")
     }
 
     /// Returns instructions for an operator to set a global variable so that the value survives a restart.
-    pub fn advice(self, name: &str, value: impl fmt::Display) -> String {
+    pub(crate) fn advice(self, name: &str, value: impl fmt::Display) -> String {
         match self.hosting.advice(name, &value.to_string()) {
             Some(advice) => advice,
             None if self.can_persist() => format!("SET PERSIST {name} = {value}"),
@@ -150,7 +147,7 @@ impl Flavor {
     }
 
     /// Returns a `SELECT` that the server aborts after `ms` milliseconds. `rest` is the text after the `SELECT` keyword.
-    pub fn time_limited(self, ms: u32, rest: &str) -> String {
+    pub(crate) fn time_limited(self, ms: u32, rest: &str) -> String {
         match self.server.family {
             Family::MySql => format!("SELECT /*+ MAX_EXECUTION_TIME({ms}) */ {rest}"),
             Family::MariaDb => format!(
@@ -163,7 +160,7 @@ impl Flavor {
 
     /// Returns an expression that raises an error when evaluated, in any `sql_mode`. The MySQL variant avoids a subquery, which
     /// would cost 0.1 ms even when not evaluated.
-    pub fn failing_expression(self) -> &'static str {
+    pub(crate) fn failing_expression(self) -> &'static str {
         if self.server.is_mariadb() {
             "(SELECT 1 UNION SELECT 2)"
         } else {
@@ -173,7 +170,7 @@ impl Flavor {
 
     /// Returns the statement that lists replication channels, and the name of the column that shows whether the applier is
     /// running.
-    pub fn replica_status(self) -> (&'static str, &'static str) {
+    pub(crate) fn replica_status(self) -> (&'static str, &'static str) {
         match self.server.family {
             Family::MariaDb => ("SHOW ALL SLAVES STATUS", "Slave_SQL_Running"),
             Family::MySql if self.server.number < 80_100 => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
@@ -182,7 +179,7 @@ impl Flavor {
     }
 
     /// The statement that lists the server's replicas with their UUIDs; `None` if this flavor has no replica UUIDs.
-    pub fn replica_list(self) -> Option<&'static str> {
+    pub(crate) fn replica_list(self) -> Option<&'static str> {
         (!self.server.is_mariadb()).then_some(if self.server.number < 80_022 {
             "SHOW SLAVE HOSTS"
         } else {
@@ -192,12 +189,12 @@ impl Flavor {
 
     /// Whether `information_schema` is answered from indexed tables. Otherwise a query opens every table of a schema, unless it names
     /// one table.
-    pub fn has_data_dictionary(self) -> bool {
+    pub(crate) fn has_data_dictionary(self) -> bool {
         self.server.is_mysql_at_least(80_000)
     }
 
     /// Whether `performance_schema` shows who holds row locks and metadata locks.
-    pub fn has_lock_tables(self) -> bool {
+    pub(crate) fn has_lock_tables(self) -> bool {
         self.server.is_mysql_at_least(80_000)
     }
 }
@@ -205,12 +202,12 @@ impl Flavor {
 /// Accounts.
 impl Flavor {
     /// Whether the server has MySQL 8.0 roles and dynamic privileges, such as `CONNECTION_ADMIN` and `SHOW_ROUTINE`.
-    pub fn has_dynamic_privileges(self) -> bool {
+    pub(crate) fn has_dynamic_privileges(self) -> bool {
         self.server.is_mysql_at_least(80_000)
     }
 
     /// Returns this server's name for a MySQL 8.0 privilege; `None` if the privilege is not needed on this server.
-    pub fn privilege(self, name: &str) -> Option<&str> {
+    pub(crate) fn privilege(self, name: &str) -> Option<&str> {
         match name {
             _ if self.has_dynamic_privileges() => Some(name),
             "XA_RECOVER_ADMIN" | "SHOW_ROUTINE" | "SYSTEM_USER" => None,
@@ -232,7 +229,7 @@ impl Flavor {
     }
 
     /// Returns the SQL name of an account or role in `mysql.user`. MariaDB's roles have no host.
-    pub fn grantee(self, user: &str, host: &str) -> String {
+    pub(crate) fn grantee(self, user: &str, host: &str) -> String {
         if self.server.is_mariadb() && host.is_empty() {
             quote::identifier(user)
         } else {
@@ -242,7 +239,7 @@ impl Flavor {
 
     /// Returns a query with the columns `user, host, role_user, role_host`. It pairs each account with itself and with every
     /// role that the account can activate.
-    pub fn held_roles(self) -> &'static str {
+    pub(crate) fn held_roles(self) -> &'static str {
         match self.server.family {
             Family::MySql if self.is_mysql_5_7() => "SELECT user, host, user AS role_user, host AS role_host FROM mysql.user",
             Family::MySql => {
@@ -264,12 +261,12 @@ impl Flavor {
 /// Stored values.
 impl Flavor {
     /// Whether an index may fail to find a malformed string or a TIMESTAMP after 2038.
-    pub fn rejects_legacy_values(self) -> bool {
+    pub(crate) fn rejects_legacy_values(self) -> bool {
         !self.server.is_mariadb()
     }
 
     /// Returns a source table's columns with the types in which this server stores their values.
-    pub fn stored_columns(self, columns: &[Column]) -> Vec<Column> {
+    pub(crate) fn stored_columns(self, columns: &[Column]) -> Vec<Column> {
         let mut columns = columns.to_vec();
         for column in &mut columns {
             if column.kind == ColumnKind::Json && !self.has_json_type() {
@@ -284,7 +281,7 @@ impl Flavor {
 /// The binary log.
 impl Flavor {
     /// The form of the server's own GTIDs.
-    pub fn gtid_form(self) -> PositionForm {
+    pub(crate) fn gtid_form(self) -> PositionForm {
         if self.server.is_mariadb() {
             PositionForm::Domains
         } else {
@@ -294,12 +291,12 @@ impl Flavor {
 
     /// Returns the form of `position`. A file position is never empty, so an empty position is assumed to be in the server's GTID
     /// form.
-    pub fn form_of(self, position: &TransactionSet) -> PositionForm {
+    pub(crate) fn form_of(self, position: &TransactionSet) -> PositionForm {
         position.form().unwrap_or(self.gtid_form())
     }
 
     /// The statement that shows where the binary log ends.
-    pub fn binlog_status(self) -> &'static str {
+    pub(crate) fn binlog_status(self) -> &'static str {
         if self.server.is_mysql_at_least(80_200) {
             "SHOW BINARY LOG STATUS"
         } else {
@@ -309,7 +306,7 @@ impl Flavor {
 
     /// Returns the statement to send before requesting a binlog dump. MariaDB omits its GTIDs unless the client declares
     /// capability 4.
-    pub fn dump_preamble(self) -> &'static str {
+    pub(crate) fn dump_preamble(self) -> &'static str {
         match self.server.family {
             Family::MySql => "SET @master_binlog_checksum = 'ALL'",
             Family::MariaDb => "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4",
@@ -317,34 +314,34 @@ impl Flavor {
     }
 
     /// Whether a row image that lacks columns can be completed from the definition's defaults.
-    pub fn has_usable_minimal_images(self) -> bool {
+    pub(crate) fn has_usable_minimal_images(self) -> bool {
         !self.server.is_mariadb()
     }
 
     /// Whether even a full row image may lack the generated columns. MariaDB omits them after a REPLACE has deleted a row.
-    pub fn may_omit_generated(self) -> bool {
+    pub(crate) fn may_omit_generated(self) -> bool {
         self.server.is_mariadb()
     }
 
     /// Whether no UPDATE is logged with generated values. Observed on MariaDB 11.8, but not on 10.11.
-    pub fn omits_generated_in_updates(self) -> bool {
+    pub(crate) fn omits_generated_in_updates(self) -> bool {
         self.server.is_mariadb_at_least(110_000)
     }
 
     /// Whether row events must include generated values, because the server stores them instead of computing them. Newer MariaDB
     /// versions both store and compute them.
-    pub fn needs_generated_in_events(self) -> bool {
+    pub(crate) fn needs_generated_in_events(self) -> bool {
         !self.server.is_mysql_at_least(80_000)
     }
 
     /// Whether a 16-byte column may sort in an order other than its byte order, as MariaDB's UUID type does.
-    pub fn has_uuid_type(self) -> bool {
+    pub(crate) fn has_uuid_type(self) -> bool {
         self.server.is_mariadb()
     }
 
     /// Returns the maximum number of hidden BIGINT columns at the end of a row image. They hold the hashes of MariaDB's long
     /// unique keys, or the key that ApsaraDB adds to a keyless table.
-    pub fn hidden_columns_max(self, table: &TableSchema) -> usize {
+    pub(crate) fn hidden_columns_max(self, table: &TableSchema) -> usize {
         let mut indexes = table.definition.indexes.iter();
         match self.server.family {
             Family::MariaDb => indexes.filter(|index| index.is_unique() && index.is_hash()).count(),
@@ -359,7 +356,7 @@ impl Flavor {
 impl Flavor {
     /// Returns a logged statement as the server executed it. Versioned comments that the server executed are unwrapped, and all
     /// other versioned comments are removed.
-    pub fn executed_text(self, text: &str, reading: ParseMode) -> String {
+    pub(crate) fn executed_text(self, text: &str, reading: ParseMode) -> String {
         match self.server.family {
             Family::MySql => versioned_comment::executed_by(text, reading.escapes(), self.server.number),
             Family::MariaDb => versioned_comment::executed_by_mariadb(text, reading.escapes()),
@@ -368,7 +365,7 @@ impl Flavor {
 
     /// Fills in the session settings that MySQL 8.0 logs and other servers omit. `flags` is status variable 0 of the query
     /// event, and `explicit_timestamps` is the server's global `explicit_defaults_for_timestamp`.
-    pub fn complete_session(self, session: &mut DdlSession, flags: u32, explicit_timestamps: bool) {
+    pub(crate) fn complete_session(self, session: &mut DdlSession, flags: u32, explicit_timestamps: bool) {
         const MARIADB_EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
         session.server = self.server;
         if self.server.is_mysql_at_least(80_000) {
@@ -385,13 +382,13 @@ impl Flavor {
     }
 
     /// Maps a collation name from another server to the name of the equivalent collation on this server.
-    pub fn collation(self, name: &str) -> String {
+    pub(crate) fn collation(self, name: &str) -> String {
         SqlCollation::named(name).map_or_else(|_| name.to_owned(), |own| own.nearest_on(self.server).to_string())
     }
 
     /// Returns the mask of logged `sql_mode` bits that this server accepts from a server like it. Modes that change how text is
     /// parsed are excluded, because statements are printed for the default mode.
-    pub fn mode_bits(self) -> u64 {
+    pub(crate) fn mode_bits(self) -> u64 {
         let of_fractions = match self.server.family {
             Family::MySql if self.is_mysql_5_7() => 0,
             Family::MySql => sql_mode::TIME_TRUNCATE_FRACTIONAL,
@@ -401,7 +398,7 @@ impl Flavor {
     }
 
     /// A query for the names of all collations.
-    pub fn collation_list(self) -> &'static str {
+    pub(crate) fn collation_list(self) -> &'static str {
         if self.server.is_mariadb_at_least(101_000) {
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"
         } else {
@@ -411,22 +408,22 @@ impl Flavor {
 
     /// Whether `SHOW CREATE TABLE` correctly prints characters outside utf8mb3, such as emoji, in defaults and expressions.
     /// Servers that cannot do so print `?` instead.
-    pub fn prints_every_character(self) -> bool {
+    pub(crate) fn prints_every_character(self) -> bool {
         self.server.is_mysql_at_least(80_000)
     }
 
     /// Whether JSON is a native binary type, rather than an alias of LONGTEXT.
-    pub fn has_json_type(self) -> bool {
+    pub(crate) fn has_json_type(self) -> bool {
         !self.server.is_mariadb()
     }
 
     /// Whether `JSON_TABLE` can list the scalars of a JSON column. MySQL 5.7 cannot, and it prints the double 1.0 as `1`.
-    pub fn has_json_table(self) -> bool {
+    pub(crate) fn has_json_table(self) -> bool {
         !self.is_mysql_5_7()
     }
 
     /// Returns the expression that reads a column's stored bytes. MariaDB would show UUID and INET values as text.
-    pub fn stored_value(self, column: &Column, quoted_name: String) -> String {
+    pub(crate) fn stored_value(self, column: &Column, quoted_name: String) -> String {
         match column.kind {
             ColumnKind::Binary { bytes: bytes @ (4 | 16) } if self.server.is_mariadb() => {
                 format!("CAST({quoted_name} AS BINARY({bytes}))")

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use peer_replication::cutover::inventory::{ItemKind, ItemName, ItemResult};
-use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_replication::cutover::{ItemKind, ItemName, ItemResult};
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_schema::printable::one_line;
 use peer_schema::quote;
 use peer_schema::sql::token::{Escapes, SqlToken, spanned};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::check::grants::schema_pattern;
-use peer_replication::cutover::server_command::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
+use peer_replication::check::schema_pattern;
+use peer_replication::cutover::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -33,7 +33,7 @@ pub(super) const SCHEMA_PRIVILEGES: [&str; 18] = [
     "TRIGGER",
 ];
 
-pub async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
     let account = |(name, scope)| ServerObject {
         kind: ObjectKind::User,
         scope,
@@ -56,14 +56,14 @@ async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<ServerObje
 }
 
 /// Returns the accounts that are granted to others as roles.
-pub async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     let held = session.flavor().held_roles();
     let sql = format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)");
     list(session, &sql).await
 }
 
 /// Returns the accounts that `read_only` does not stop.
-pub async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     let mut holders = "SELECT user, host FROM mysql.user WHERE Super_priv = 'Y'".to_owned();
     if session.flavor().has_dynamic_privileges() {
         holders += " UNION SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN'";
@@ -71,7 +71,7 @@ pub async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Erro
     grantees(session, &holders).await
 }
 
-pub async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
     if session.flavor().has_dynamic_privileges() {
         let holders = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
         grantees(session, holders).await
@@ -82,7 +82,11 @@ pub async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Er
 
 /// Returns the accounts that have any of the privileges in `columns`, according to `mysql.user` or `mysql.db`. Also returns the
 /// accounts that have privileges on individual objects in `schemas`.
-pub async fn with_privileges(session: &mut Session, schemas: &[String], columns: &str) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn with_privileges(
+    session: &mut Session,
+    schemas: &[String],
+    columns: &str,
+) -> Result<Vec<ServerObject>, Error> {
     let patterns: String = schemas
         .iter()
         .flat_map(|schema| [quote::text(schema), " LIKE db OR ".to_owned()])
@@ -95,7 +99,7 @@ pub async fn with_privileges(session: &mut Session, schemas: &[String], columns:
     grantees(session, &holders).await
 }
 
-pub async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
+pub(crate) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
     type Columns = (String, Vec<u8>, String, String, String, String, bool, bool, u32);
     let is_it = format!(
         "(user, host) = ({}, {})",
@@ -194,7 +198,7 @@ async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -
 }
 
 /// Creates an account unless it exists. If a grant fails, the account is dropped again.
-pub async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
+pub(crate) async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
     const EXISTS: Option<u16> = Some(1396);
     if list(session, "SELECT user, host FROM mysql.user")
         .await?

@@ -1,6 +1,6 @@
 //! Lists the contents of schemas. A server silently omits what an account may not see, so the listing also says what may be missing.
 
-use peer_replication::cutover::inventory::{ItemKind, ItemName, UNLISTED};
+use peer_replication::cutover::{ItemKind, ItemName, UNLISTED};
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -83,7 +83,7 @@ pub async fn user_schemas(session: &mut Session) -> Result<Vec<String>, Error> {
 }
 
 /// Returns the tables and sequences of these schemas.
-pub async fn tables(session: &mut Session, schemas: &[String]) -> Result<Vec<ListedTable>, Error> {
+pub(crate) async fn tables(session: &mut Session, schemas: &[String]) -> Result<Vec<ListedTable>, Error> {
     let mut tables = Vec::new();
     for schema in schemas {
         // For Aria, the time is that of the last checkpoint.
@@ -112,7 +112,7 @@ pub async fn counters(session: &mut Session, schemas: &[String]) -> Result<Vec<(
 }
 
 /// Whether the account may read the definitions of other accounts' routines.
-pub fn reads_routines(grants: &Grants) -> bool {
+pub(crate) fn reads_routines(grants: &Grants) -> bool {
     if grants.flavor().has_dynamic_privileges() {
         grants.has_global("SHOW_ROUTINE") || grants.has_global("SELECT")
     } else {
@@ -121,7 +121,7 @@ pub fn reads_routines(grants: &Grants) -> bool {
 }
 
 /// Returns the kinds of object in a schema that the account cannot see completely.
-pub fn unlisted(grants: &Grants, schema: &str) -> Vec<ItemName> {
+pub(crate) fn unlisted(grants: &Grants, schema: &str) -> Vec<ItemName> {
     let may = |privilege: &str| grants.has(privilege, schema);
     let sees_routines = reads_routines(grants) || ["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"].into_iter().any(may);
     let kinds = [

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use peer_replication::cutover::inventory::{Inventory, ItemKind, UNLISTED};
-use peer_replication::scope::protected_schemas::{META_SCHEMA_DEFAULT, shadow_schema};
+use peer_replication::check::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
+use peer_replication::cutover::{Inventory, ItemKind, UNLISTED};
+use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::cutover::inventory::{ItemName, ItemResult, definition_result};
-use peer_replication::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME};
-use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use peer_replication::cutover::{ItemName, ItemResult, ObjectDefinition, ObjectKind, QUOTED_NAME, definition_result};
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_schema::quote;
 use regex::Regex;
 

@@ -5,8 +5,7 @@
 use std::sync::LazyLock;
 
 use itertools::Itertools;
-use peer_replication::cutover::inventory::ItemName;
-use peer_replication::cutover::server_command::{ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
+use peer_replication::cutover::{ItemName, ObjectDefinition, ObjectKind, QUOTED_NAME, ServerObject};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::{Escapes, SqlToken, spanned};
@@ -56,7 +55,7 @@ impl ListedProgram {
 }
 
 /// Returns a digest that changes when one of the programs is redefined, enabled or disabled.
-pub fn digest<'a>(programs: impl IntoIterator<Item = &'a ListedProgram>) -> String {
+pub(crate) fn digest<'a>(programs: impl IntoIterator<Item = &'a ListedProgram>) -> String {
     let sorted: Vec<_> = programs.into_iter().sorted().collect();
     hex256(&serde_json::to_vec(&sorted).expect("texts can be serialized"))
 }
@@ -125,14 +124,14 @@ async fn list_kind(session: &mut Session, kind: ObjectKind, schema: &str, name: 
         .collect())
 }
 
-pub async fn find(session: &mut Session, object: &ServerObject) -> Result<Option<ListedProgram>, Error> {
+pub(crate) async fn find(session: &mut Session, object: &ServerObject) -> Result<Option<ListedProgram>, Error> {
     let [schema, name] = [&object.scope, &object.name].map(|value| format!("= {}", quote::text(value)));
     let programs = list_kind(session, object.kind, &schema, &name).await?;
     Ok(programs.into_iter().find(|program| program.object == *object))
 }
 
 /// Reads a definition with its schema as the default, so that `SHOW CREATE VIEW` omits the schema's name.
-pub async fn show(session: &mut Session, object: &ServerObject) -> Result<ObjectDefinition, Error> {
+pub(crate) async fn show(session: &mut Session, object: &ServerObject) -> Result<ObjectDefinition, Error> {
     let at: usize = match object.kind {
         ObjectKind::User => return Err(session.unexpected(object.to_string(), "a stored program")),
         ObjectKind::View => 1,
@@ -213,7 +212,7 @@ fn normalize_trigger_header(statement: &str, name: &str, table: &str) -> Option<
 }
 
 /// Creates a program, and records it in `meta_schema` for `is_same`.
-pub async fn create(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<(), Error> {
+pub(crate) async fn create(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<(), Error> {
     run_in(session, &definition.object.scope, definition).await?;
     match text_pair(session, definition).await {
         Ok(Some(digest)) => copied::record(session, meta_schema, &digest).await,
@@ -223,7 +222,7 @@ pub async fn create(session: &mut Session, meta_schema: &str, definition: &Objec
 }
 
 /// Whether the server's program of this name, which must exist, has this definition or was created from it. The definer may differ.
-pub async fn is_same(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<bool, Error> {
+pub(crate) async fn is_same(session: &mut Session, meta_schema: &str, definition: &ObjectDefinition) -> Result<bool, Error> {
     Ok(match text_pair(session, definition).await? {
         Some(digest) => copied::is_recorded(session, meta_schema, &digest).await,
         None => true,
@@ -259,7 +258,7 @@ pub(super) fn with_definer(statement: &str, account: &str) -> String {
 
 /// Tests whether the server accepts a trigger, by creating it on an empty copy of its table in `trial_schema`. The real trigger
 /// is created only after the switch can no longer be aborted, which is too late to discover a problem.
-pub async fn try_trigger(session: &mut Session, trial_schema: &str, definition: &ObjectDefinition) -> Result<(), Error> {
+pub(crate) async fn try_trigger(session: &mut Session, trial_schema: &str, definition: &ObjectDefinition) -> Result<(), Error> {
     let Some(table) = definition
         .object
         .table
@@ -338,7 +337,7 @@ async fn run_in(session: &mut Session, schema: &str, definition: &ObjectDefiniti
 
 /// Enables or disables each event that exists. `ALTER EVENT` must repeat the definer, or this account would become the
 /// definer.
-pub async fn set_events(session: &mut Session, events: &[ServerObject], enable: bool) -> Result<(), Error> {
+pub(crate) async fn set_events(session: &mut Session, events: &[ServerObject], enable: bool) -> Result<(), Error> {
     for event in events.iter().filter(|event| event.kind == ObjectKind::Event) {
         let found = find(session, event).await?;
         if let Some((user, host)) = found.as_ref().and_then(|program| program.definer.rsplit_once('@')) {

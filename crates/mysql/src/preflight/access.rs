@@ -3,13 +3,11 @@
 use itertools::Itertools;
 use peer_flow::login::login_checks::{is_loopback, section};
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use peer_replication::check::report::ConnectFailure;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::{BINLOG_PRIVILEGES, ConnectFailure, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::JobSpec;
 use peer_replication::redactable;
 use peer_schema::sql::name::TableName;
 
@@ -23,7 +21,7 @@ use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
 
 /// Connects to the database. On failure, adds a finding and returns `None`.
-pub async fn connect_checked(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
+pub(crate) async fn connect_checked(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
     let check = Check::new(ErrorCode::DatabaseLogin, &object);
     let session = match Session::connect(endpoint).await {
@@ -65,7 +63,7 @@ pub fn connect_failure(error: &Error) -> ConnectFailure {
 }
 
 /// Checks that the connection is encrypted or local to this machine.
-pub async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
+pub(crate) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
     let object = format!("connection to the {side}");
     let check = Check::new(ErrorCode::UnencryptedConnection, &object);
     let status = session
@@ -91,7 +89,7 @@ pub async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &st
 
 /// Checks that the server's identity is verified. An unverified server is not sent the actual password, so logins fail as soon as
 /// the server asks for it, which happens after each restart. Returns `None` if no password is in use.
-pub fn check_identity(session: &Session, side: &str) -> Option<Finding> {
+pub(crate) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
     let object = format!("identity of the {side}");
     let check = Check::new(ErrorCode::ServerIdentity, &object);
     Some(match session.identity()? {
@@ -106,7 +104,7 @@ pub fn check_identity(session: &Session, side: &str) -> Option<Finding> {
 }
 
 /// Reports the server's version and its managed service, if any. Later findings phrase their fixes for that service.
-pub async fn check_version(side: &str, session: &mut Session) -> Result<Finding, Error> {
+pub(crate) async fn check_version(side: &str, session: &mut Session) -> Result<Finding, Error> {
     session.detect_hosting().await?;
     let found = match session.flavor().hosting() {
         Hosting::SelfManaged => session.version().to_owned(),
@@ -131,7 +129,7 @@ fn unsupported(side: &str, version: &str) -> Finding {
 
 /// Checks that the account may read the binlog. If XA is used, also checks that the account may list prepared transactions,
 /// because a copy would otherwise miss their rows.
-pub fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
+pub(crate) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
     let object = format!("privileges of `{}` on the source", endpoint.user);
     let check = Check::new(ErrorCode::SourcePrivileges, &object);
     let of_xa = is_xa_used.then_some("XA_RECOVER_ADMIN");
@@ -159,7 +157,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
 }
 
 /// Checks the account's privileges on a target schema. `tables` are the job's tables in that schema.
-pub fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
+pub(crate) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
     let endpoint = spec.sink.endpoint();
     let object = format!("privileges of `{}` on schema `{schema}` of the target", endpoint.user);
     let check = Check::new(ErrorCode::TargetPrivileges, &object);
@@ -188,19 +186,19 @@ pub fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName],
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.
-pub fn inconclusive(check: Check<'_>, severity: Severity, hidden: &str, fix: String) -> Finding {
+pub(crate) fn inconclusive(check: Check<'_>, severity: Severity, hidden: &str, fix: String) -> Finding {
     let expected = format!("the privilege to see {hidden}");
     check.finding(severity, "not visible to this account", expected, fix)
 }
 
 /// Returns the `GRANT` statement that gives the session's account the missing privileges.
-pub fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
+pub(crate) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
     let privileges = privileges.split(", ").map(|privilege| grants.name_of(privilege)).join(", ");
     format!("GRANT {privileges} ON {on} TO {}", grants.account())
 }
 
 /// Converts the error of a refused statement into a finding.
-pub fn refused(check: Check<'_>, error: &Error, fix: impl Into<Redactable>) -> Finding {
+pub(crate) fn refused(check: Check<'_>, error: &Error, fix: impl Into<Redactable>) -> Finding {
     let (found, expected) = match error {
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
         other => (other.message(), "a successful response".to_owned()),

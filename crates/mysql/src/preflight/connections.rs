@@ -1,9 +1,8 @@
 //! Reads a server's connection limits for `peer check`. `peer_replication::check::connections` judges them.
 
-use peer_replication::check::connections::{ConnectionBudget, Shortage};
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::OtherJobs;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::{ConnectionBudget, OtherJobs, Shortage};
+use peer_replication::diagnostic::ErrorCode;
 
 use crate::activity;
 use crate::error::Error;
@@ -11,7 +10,7 @@ use crate::grants::Grants;
 use crate::session::Session;
 
 /// Warns if the jobs on this server may use up its connections. `role` is `source` or `target`.
-pub async fn check(
+pub(crate) async fn check(
     session: &mut Session,
     grants: &Grants,
     role: &str,

@@ -2,15 +2,15 @@
 
 use mysql_async::Row;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::log_coverage::{LogSettings, SchemaFilter};
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{LogSettings, SchemaFilter};
+use peer_replication::job::JobSpec;
 
 use crate::error::Error;
 use crate::session::{Session, text_of};
 
 /// A server's log settings, which any number of jobs can be checked against.
 #[derive(Clone, Debug)]
-pub struct LogCoverage {
+pub(crate) struct LogCoverage {
     /// `None` if the jobs ignore the binary log.
     settings: Option<LogSettings>,
     /// The server's schemas; empty if the binary log has no filter.
@@ -19,7 +19,7 @@ pub struct LogCoverage {
 
 impl LogCoverage {
     /// Requires REPLICATION CLIENT.
-    pub async fn read(session: &mut Session, has_loop_guard: bool) -> Result<Self, Error> {
+    pub(crate) async fn read(session: &mut Session, has_loop_guard: bool) -> Result<Self, Error> {
         if session.ignores_binlog() {
             let schemas = Vec::new();
             return Ok(Self { settings: None, schemas });
@@ -47,7 +47,7 @@ impl LogCoverage {
     }
 
     /// Fails unless the binary log holds every change that the job needs.
-    pub fn require(&self, spec: &JobSpec) -> Result<(), Error> {
+    pub(crate) fn require(&self, spec: &JobSpec) -> Result<(), Error> {
         let failed = self
             .findings(spec)
             .into_iter()
@@ -57,7 +57,7 @@ impl LogCoverage {
 }
 
 /// Like `LogCoverage::require`, with the settings that the server has now.
-pub async fn require(session: &mut Session, spec: &JobSpec) -> Result<(), Error> {
+pub(crate) async fn require(session: &mut Session, spec: &JobSpec) -> Result<(), Error> {
     LogCoverage::read(session, spec.has_loop_guard()).await?.require(spec)
 }
 

@@ -6,7 +6,7 @@
 //! is the part that runs before a new job takes its fence, and `precheck_source_server` the part that its source task repeats.
 
 pub(super) mod access;
-pub mod connections;
+pub(crate) mod connections;
 pub(super) mod log_coverage;
 pub(super) mod other_jobs;
 pub(super) mod pair;
@@ -15,15 +15,14 @@ mod source_replicas;
 mod source_server;
 mod source_sizes;
 pub(super) mod source_tables;
-pub mod source_values;
+pub(crate) mod source_values;
 mod standbys;
 
 use peer_flow::login::login_checks::check_secret;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::report::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
-use peer_replication::job::spec::{JobSpec, StartPoint};
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::data_type::DataType;
+use peer_replication::check::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
+use peer_replication::job::{JobSpec, StartPoint};
+use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
@@ -35,10 +34,10 @@ use crate::source::replica_set::ReplicaSet;
 use crate::source::session;
 use source_tables::ReadableTables;
 
-pub use access::{connect_failure, probe};
-pub use other_jobs::{upstream, writers};
-pub use pair::check_pair;
-pub use settings::check_gtid_features;
+pub(crate) use access::{connect_failure, probe};
+pub(crate) use other_jobs::{upstream, writers};
+pub(crate) use pair::check_pair;
+pub(crate) use settings::check_gtid_features;
 
 /// This peer's wall clock, microseconds since 1970.
 pub type WallClock<'a> = &'a (dyn Fn() -> i64 + Send + Sync);
@@ -114,14 +113,14 @@ pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Res
 ///
 /// # Errors
 /// Same as `check_source`.
-pub async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     check_source_basics(session, spec, &mut findings).await?;
     Ok(findings)
 }
 
 /// Like `precheck_source`, but does not read the definitions of the tables.
-pub async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let grants = check_source_server(session, spec, &mut findings).await?;
     source_tables::check_selection(session, spec, &grants, &mut findings).await?;

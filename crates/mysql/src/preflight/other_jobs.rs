@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use peer_replication::check::circular::Upstream;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::fan_in::RowSubset;
+use peer_replication::job::JobSpec;
+use peer_replication::scope::RowSubset;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::meta_schema::TARGET_NAME;
@@ -33,7 +33,11 @@ pub async fn writers(spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<Overlap
 }
 
 /// Returns the other jobs that write to these target tables.
-pub async fn on_target(session: &mut Session, spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, Error> {
+pub(crate) async fn on_target(
+    session: &mut Session,
+    spec: &JobSpec,
+    own: &[JobTableInfo],
+) -> Result<Vec<OverlappingTable>, Error> {
     let tables: Vec<&TableName> = own.iter().map(|own| &own.target).collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
@@ -57,7 +61,11 @@ pub async fn on_target(session: &mut Session, spec: &JobSpec, own: &[JobTableInf
 ///
 /// # Errors
 /// A query failed for a reason other than a missing privilege.
-pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Option<&str>) -> Result<Vec<Upstream>, Error> {
+pub(crate) async fn upstream(
+    session: &mut Session,
+    tables: &[TableName],
+    of_source: Option<&str>,
+) -> Result<Vec<Upstream>, Error> {
     let tables: Vec<&TableName> = tables.iter().collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {

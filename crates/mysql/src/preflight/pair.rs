@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer_replication::apply::concurrent::is_newest_column;
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::{ServerFacts, SourceFacts, TableFacts};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::{JobSpec, MysqlSink};
+use peer_replication::check::{ServerFacts, SourceFacts, TableFacts};
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::{JobSpec, MysqlSink};
 use peer_schema::printable::abbreviated_list;
 use peer_schema::quote;
 
@@ -40,7 +40,12 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     })
 }
 
-pub async fn check(session: &mut Session, spec: &JobSpec, sink: &MysqlSink, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn check(
+    session: &mut Session,
+    spec: &JobSpec,
+    sink: &MysqlSink,
+    source: &SourceFacts,
+) -> Result<Vec<Finding>, Error> {
     let target = facts(session).await?;
     let flavor = session.flavor();
     let mut findings = vec![
@@ -62,7 +67,7 @@ pub async fn check(session: &mut Session, spec: &JobSpec, sink: &MysqlSink, sour
 
 /// Fails if source and target are the same server, where every change would loop. The caller must have connected to both servers
 /// to obtain their UUIDs.
-pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
+pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
     let check = Check::new(ErrorCode::SameServer, "source and target");
     if source_uuid == target_uuid {
         let found = format!("the same server, {source_uuid}");
@@ -72,7 +77,7 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
 }
 
 /// Fails if source and target have the same address. `check_pair` detects one server under two different addresses.
-pub fn check_endpoints(spec: &JobSpec) -> Finding {
+pub(crate) fn check_endpoints(spec: &JobSpec) -> Finding {
     let source = &spec.source.endpoint;
     let target = spec.sink.endpoint();
     let check = Check::new(ErrorCode::SameAddress, "endpoints of source and target");
@@ -337,8 +342,8 @@ fn offset(minutes: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::check::TableFacts;
     use peer_replication::check::finding::Severity;
-    use peer_replication::check::report::TableFacts;
     use peer_schema::sql::name::TableName;
 
     use super::*;

@@ -2,9 +2,9 @@
 //! variable.
 
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::{JobSpec, SinkSpec};
-use peer_replication::stream::transaction_set::PositionForm;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::{JobSpec, SinkSpec};
+use peer_replication::stream::PositionForm;
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -113,7 +113,7 @@ fn fix(setting: &Setting, flavor: Flavor) -> String {
     }
 }
 
-pub fn enable_binlog(flavor: Flavor) -> String {
+pub(crate) fn enable_binlog(flavor: Flavor) -> String {
     match flavor.hosting() {
         Hosting::SelfManaged => "start the server with log_bin and binlog_format = ROW".to_owned(),
         _ => flavor.advice("log_bin", "ON"),
@@ -122,7 +122,7 @@ pub fn enable_binlog(flavor: Flavor) -> String {
 
 /// Returns instructions for enabling GTIDs. `gtid_mode` can change only one step at a time, and can be set to ON only when no
 /// anonymous transaction is left.
-pub fn enable_gtids(flavor: Flavor) -> String {
+pub(crate) fn enable_gtids(flavor: Flavor) -> String {
     let steps = ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"].map(|mode| flavor.advice("gtid_mode", mode));
     format!(
         "{}; {}; -- run the last statement only when ongoing_anonymous_transaction_count is 0 and every job and replica has \
@@ -133,7 +133,7 @@ pub fn enable_gtids(flavor: Flavor) -> String {
 }
 
 /// Fails if the job uses a feature that requires MySQL GTIDs, but the job's position is not a MySQL GTID set.
-pub fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Finding {
+pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Finding {
     let features = [
         ("failover (`hosts`, or a group)", spec.source.may_fail_over()),
         ("two-way replication (`loop`)", spec.has_loop_guard()),
@@ -147,7 +147,7 @@ pub fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -
 }
 
 /// For a job with a loop guard, checks that the target has MySQL GTIDs, because the target is also the source of the reverse job.
-pub fn check_two_way_target(flavor: Flavor, form: PositionForm) -> Finding {
+pub(crate) fn check_two_way_target(flavor: Flavor, form: PositionForm) -> Finding {
     gtid_finding("target", &["two-way replication (`loop`)"], flavor, form)
 }
 
@@ -173,14 +173,14 @@ fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionFor
 }
 
 /// Returns a global variable as text; `None` if the server does not have it.
-pub async fn global(session: &mut Session, name: &str) -> Result<Option<String>, Error> {
+pub(crate) async fn global(session: &mut Session, name: &str) -> Result<Option<String>, Error> {
     let sql = format!("SHOW GLOBAL VARIABLES LIKE '{}'", name.replace('_', "\\_"));
     let row = session.first::<(String, String)>(sql).await?;
     Ok(row.map(|(_, value)| value))
 }
 
 /// Returns a numeric global variable.
-pub async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
+pub(crate) async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
     Ok(global(session, name).await?.and_then(|value| value.parse().ok()))
 }
 

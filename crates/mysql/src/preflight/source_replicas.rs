@@ -1,8 +1,8 @@
 //! Checks whether another replica already uses the server ID or UUID with which the job would read the source's binlog.
 
+use peer_replication::check::ReplicaIds;
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::ReplicaIds;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 
 use crate::error::Error;
 use crate::session::Session;

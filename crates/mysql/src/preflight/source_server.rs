@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use peer_replication::check::ReplicaIds;
 use peer_replication::check::circular::Upstream;
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::check::report::ReplicaIds;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::{JobSpec, StartPoint};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::{JobSpec, StartPoint};
+use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::uuid_of;

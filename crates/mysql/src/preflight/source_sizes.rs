@@ -3,8 +3,8 @@
 //! Free disk space is not checked, because no server reports it over SQL.
 
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::{JobSpec, StartPoint};
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::sql::name::TableName;
 
 use crate::activity;

@@ -7,24 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::check::grants::{GrantScope, NARROW_PATTERN_FIX, pattern_scopes};
-use peer_replication::check::report::TableFacts;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Faults;
+use peer_replication::check::{GrantScope, NARROW_PATTERN_FIX, TableFacts, pattern_scopes};
 use peer_replication::diagnostic::nearest_name::nearest;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::diagnostic::{Disposition, ErrorCode, Faults};
+use peer_replication::job::JobSpec;
 use peer_replication::redactable;
-use peer_replication::scope::pattern::NamePattern;
-use peer_replication::scope::rule::SelectedTable;
 use peer_replication::scope::selection::unused_rules;
-use peer_replication::scope::table_map::map_of;
+use peer_replication::scope::{NamePattern, SelectedTable, map_of};
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
 use peer_schema::quote;
 use peer_schema::row::cascade::find_deep_cascade;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -491,7 +486,7 @@ pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
 }
 
 /// Joins the first few items, and appends the number of remaining items.
-pub fn list(found: &[String]) -> String {
+pub(crate) fn list(found: &[String]) -> String {
     const SHOWN_MAX: usize = 8;
     let mut text = found.iter().take(SHOWN_MAX).cloned().collect::<Vec<_>>().join(", ");
     if found.len() > SHOWN_MAX {

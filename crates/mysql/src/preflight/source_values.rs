@@ -7,11 +7,10 @@
 
 use mysql_async::prelude::Queryable;
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_schema::definition::column::Generated;
+use peer_replication::diagnostic::ErrorCode;
+use peer_schema::definition::Generated;
 use peer_schema::quote;
-use peer_schema::table::recomputation::is_computable;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema, is_computable};
 
 use crate::error::Error;
 use crate::error_fix::GENERATE_OR_OMIT;
@@ -67,7 +66,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_stre
 }
 
 /// Checks that a job can obtain the generated values that the target does not compute. `source` is the source server.
-pub fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Finding> {
+pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Finding> {
     let is_lacking =
         |(at, column): &(usize, &Column)| column.is_generated && table.is_plain(&column.name) && !is_computable(table, *at);
     let (_, column) = table

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::time::timeout;
 
 use crate::error::Error;

@@ -4,12 +4,10 @@
 //! The rules are applied by preflight, by `source::tables` when a job starts or resumes, and by
 //! `stages::source_flow` after a schema change. This module changes nothing.
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::scope::online_tool::is_helper_table;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::scope::is_helper_table;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::mapping::TableMap;
-use peer_schema::table::schema::{Cascade, TableSchema};
+use peer_schema::table::{Cascade, TableMap, TableSchema};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -17,7 +15,7 @@ use crate::session::Session;
 /// Returns an `Unsuitable` for each foreign key of `children` whose cascades the target cannot repeat, which matters only if the
 /// source does not log them. The target can repeat a cascade only if it has all rows of both tables, and the foreign
 /// key's columns unchanged. `is_chosen` reports whether the job selects a table.
-pub fn unsupported<'a>(
+pub(crate) fn unsupported<'a>(
     children: impl IntoIterator<Item = &'a TableSchema>,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
@@ -33,7 +31,7 @@ pub fn unsupported<'a>(
 }
 
 /// Why the target cannot repeat the cascade; `None` if it can.
-pub fn unsupported_reason(
+pub(crate) fn unsupported_reason(
     child: &TableSchema,
     cascade: &Cascade,
     tables: &[TableSchema],
@@ -69,7 +67,7 @@ pub fn unsupported_reason(
 
 /// Adapts a result of `unsupported` to a foreign key that the source had at the job's position. Changing that key now does not help,
 /// unless the job also leaves the position.
-pub fn in_backlog(error: Error) -> Error {
+pub(crate) fn in_backlog(error: Error) -> Error {
     if !matches!(error, Error::Unsuitable { .. }) {
         return error;
     }
@@ -105,7 +103,7 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
 
 /// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when
 /// the server uses InnoDB's native foreign keys.
-pub async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
     let native = session
         .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
         .await?;

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use data_encoding::HEXLOWER;
 use mysql_async::{Row, Value};
 use peer_schema::definition::literal::Literal;
-use peer_schema::filter::temporal::{date_time_fields, time_fields};
+use peer_schema::filter::{date_time_fields, time_fields};
 use peer_schema::quote;
-use peer_schema::sql::charset::Charset;
+use peer_schema::sql::Charset;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::canonical;
 use crate::error::Error;
@@ -31,7 +31,7 @@ const FLOAT_DIGITS: usize = 6;
 /// The defaults are taken from the definition where possible, because selecting `DEFAULT()` from the table has three drawbacks.
 /// The query waits for concurrent DDL. It returns no value for a NOT NULL column of an empty table. As a prepared statement, it
 /// can crash MySQL 8.0.33.
-pub async fn read(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+pub(crate) async fn read(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
     let mut values = literals(session, table).await?;
     for (at, column) in table.definition.columns.iter().enumerate() {
         let digits = column
@@ -46,7 +46,7 @@ pub async fn read(session: &mut Session, table: &TableSchema) -> Result<BTreeMap
 }
 
 /// Like `read`, for a definition that comes from a statement. The table is not queried, because it may have changed since.
-pub async fn of_statement(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
+pub(crate) async fn of_statement(session: &mut Session, table: &TableSchema) -> Result<BTreeMap<usize, String>, Error> {
     Ok(encoded(&table.columns, &literals(session, table).await?))
 }
 

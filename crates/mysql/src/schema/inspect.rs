@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use itertools::Itertools;
 use mysql_async::prelude::{FromRow, FromValue};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::scope::online_tool::is_tool_trigger;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::printed::escape_non_utf8;
+use peer_replication::scope::is_tool_trigger;
+use peer_schema::definition::{TableDefinition, escape_non_utf8};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::schema::{cascades, defaults, labels};
@@ -35,7 +34,7 @@ const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
 const WITHOUT_OWN_ROWS: [&str; 4] = ["BLACKHOLE", "FEDERATED", "MRG_MYISAM", "PERFORMANCE_SCHEMA"];
 
 /// Tables per query, so that their columns stay far below the size limit of a result.
-pub const TABLES_PER_BATCH: usize = 100;
+pub(crate) const TABLES_PER_BATCH: usize = 100;
 
 /// The definitions of `names`, in that order.
 ///
@@ -61,7 +60,7 @@ pub async fn definition(session: &mut Session, name: &TableName) -> Result<Optio
 }
 
 /// Whether the session can see a table or view of this name.
-pub async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     let sql = format!(
         "SELECT 1 FROM information_schema.TABLES WHERE {}",
         quote::table_condition(name)
@@ -97,7 +96,7 @@ async fn read_definition(session: &mut Session, name: &TableName) -> Result<Tabl
 }
 
 /// Whether the server ignores the case of table names.
-pub async fn folds_names(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn folds_names(session: &mut Session) -> Result<bool, Error> {
     Ok(session.first("SELECT @@lower_case_table_names <> 0").await?.unwrap_or(true))
 }
 
@@ -117,7 +116,7 @@ async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<T
 ///
 /// # Errors
 /// The connection failed, or another transient error occurred.
-pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, TableSchema>, Error> {
+pub(crate) async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, TableSchema>, Error> {
     let mut readable = BTreeMap::new();
     for some in names.chunks(TABLES_PER_BATCH) {
         match tables(session, some).await {
@@ -130,7 +129,7 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 }
 
 /// The server's estimates of row counts, in the order of `names`. `None` if it has none.
-pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
+pub(crate) async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
     let estimates = lookup::<Option<u64>>(session, names, "TABLE_ROWS", "TABLES", "TRUE").await?;
     let estimates: BTreeMap<_, _> = estimates.into_iter().collect();
     Ok(names.iter().map(|name| estimates.get(name).copied().flatten()).collect())
@@ -143,10 +142,10 @@ pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BT
 }
 
 /// The names of each table's unique indexes, including its primary key.
-pub type UniqueIndexNames = HashMap<TableName, Vec<String>>;
+pub(crate) type UniqueIndexNames = HashMap<TableName, Vec<String>>;
 
 /// Returns the unique indexes of these tables, keyed by the name as given in `names`.
-pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
+pub(crate) async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
     let indexes = lookup(
         session,
         names,
@@ -256,7 +255,7 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) 
 }
 
 /// Returns those of the tables that have the triggers of an online schema change.
-pub async fn with_tool_triggers<'a>(session: &mut Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
+pub(crate) async fn with_tool_triggers<'a>(session: &mut Session, tables: &[&'a TableName]) -> Result<Vec<&'a TableName>, Error> {
     let mut found = Vec::new();
     for some in tables.chunks(TABLES_PER_BATCH) {
         // Planning a query for each table takes longer than finding that their schemas have no trigger.
@@ -376,7 +375,7 @@ fn tables_condition(names: &[TableName]) -> String {
 }
 
 /// Like `definition`, for several tables. A table is omitted if it does not exist or its definition cannot be read.
-pub async fn known_definitions(
+pub(crate) async fn known_definitions(
     session: &mut Session,
     names: &[TableName],
 ) -> Result<BTreeMap<TableName, TableDefinition>, Error> {
@@ -392,7 +391,7 @@ pub async fn known_definitions(
 }
 
 /// Returns the name of a character set or collation with `utf8mb3` in place of its alias `utf8`.
-pub fn modern_name(name: &str) -> String {
+pub(crate) fn modern_name(name: &str) -> String {
     match name.strip_prefix("utf8") {
         Some(rest) if rest.is_empty() || rest.starts_with('_') => format!("utf8mb3{rest}"),
         _ => name.to_owned(),

@@ -6,9 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use peer_schema::definition::column::ColumnDefinition;
-use peer_schema::definition::data_type::DataType;
 use peer_schema::definition::literal::Literal;
+use peer_schema::definition::{ColumnDefinition, DataType};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -35,7 +34,7 @@ struct Recovery<'a> {
 }
 
 /// Returns the positions of the labels in which a server may have printed `?` in place of another character.
-pub fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
+pub(crate) fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
     let has_supplementary = column
         .collation
         .as_ref()

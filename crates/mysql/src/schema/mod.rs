@@ -1,6 +1,6 @@
 //! Reads table definitions from any server.
 
-pub mod cascades;
-pub mod defaults;
+pub(crate) mod cascades;
+pub(crate) mod defaults;
 pub mod inspect;
-pub mod labels;
+pub(crate) mod labels;

@@ -4,19 +4,14 @@
 //! any statements that a commit must run in addition to the progress update. For example, committing a skipped transaction also
 //! writes a record of the skip.
 
-use peer_replication::apply::group::Group;
+use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::Skips;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::item::Chunk;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::position::Position;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::progress_edit::ProgressEdit;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::stream::{
+    BinlogPosition, Chunk, CopyRow, Fingerprint, Origin, Position, Progress, ProgressEdit, TransactionId, TransactionSet,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::sink::owner::Owner;
@@ -26,7 +21,7 @@ use crate::sink::ownership::progress_store;
 use crate::sink::target_tables::unknown_table;
 
 #[derive(Clone, Debug, Default)]
-pub struct NextProgress {
+pub(crate) struct NextProgress {
     pub seq: Seq,
     pub executed: Position,
     pub fingerprint: Fingerprint,
@@ -44,7 +39,7 @@ pub struct NextProgress {
 }
 
 impl NextProgress {
-    pub fn replace(progress: Progress) -> Self {
+    pub(crate) fn replace(progress: Progress) -> Self {
         Self {
             seq: progress.seq,
             executed: progress.executed.clone(),
@@ -57,7 +52,7 @@ impl NextProgress {
     }
 
     /// Returns the progress for the commit after this one. It starts at the same position and has no edits yet.
-    pub fn following(&self) -> Self {
+    pub(crate) fn following(&self) -> Self {
         Self {
             seq: self.seq.next(),
             executed: self.executed.clone(),
@@ -68,7 +63,7 @@ impl NextProgress {
         }
     }
 
-    pub fn add(&mut self, group: &Group) {
+    pub(crate) fn add(&mut self, group: &Group) {
         self.executed.union(&group.added);
         self.fingerprint.append(&group.fingerprint);
         self.position.clone_from(&group.position);
@@ -79,7 +74,7 @@ impl NextProgress {
 
 /// The progress as stored on the target.
 #[derive(Debug)]
-pub struct CommittedProgress {
+pub(crate) struct CommittedProgress {
     progress: Progress,
     conflicts: RecordedConflicts,
     skips: Skips,
@@ -91,7 +86,7 @@ pub struct CommittedProgress {
 }
 
 impl CommittedProgress {
-    pub async fn read(owner: &mut Owner) -> Result<Self, Error> {
+    pub(crate) async fn read(owner: &mut Owner) -> Result<Self, Error> {
         let meta = owner.meta().clone();
         let job = owner.job().clone();
         let epoch = owner.epoch();
@@ -108,22 +103,22 @@ impl CommittedProgress {
         Ok(read)
     }
 
-    pub fn get(&self) -> &Progress {
+    pub(crate) fn get(&self) -> &Progress {
         &self.progress
     }
 
     /// Conflicts of this incarnation so far.
-    pub fn conflicts(&self) -> &RecordedConflicts {
+    pub(crate) fn conflicts(&self) -> &RecordedConflicts {
         &self.conflicts
     }
 
     /// Returns whether some table is fully copied and may still lack indexes.
-    pub fn is_index_due(&self) -> bool {
+    pub(crate) fn is_index_due(&self) -> bool {
         self.is_index_due
     }
 
     /// Returns a copy of the committed progress with the commit number incremented, as the starting point for the next commit.
-    pub fn next(&self) -> NextProgress {
+    pub(crate) fn next(&self) -> NextProgress {
         let progress = &self.progress;
         NextProgress {
             seq: progress.seq.next(),
@@ -135,13 +130,13 @@ impl CommittedProgress {
         }
     }
 
-    pub fn after(&self, group: &Group) -> NextProgress {
+    pub(crate) fn after(&self, group: &Group) -> NextProgress {
         let mut next = self.next();
         next.add(group);
         next
     }
 
-    pub fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
+    pub(crate) fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
         let at = self.copy_at(chunk.table)?;
         let mut next = self.next();
         next.copied.push((at, copied(&self.progress.copy[at], chunk)));
@@ -150,7 +145,7 @@ impl CommittedProgress {
 
     /// Returns the table that is being resynchronized into the target table of `id`, if any. That is `id` itself if possible, or else another
     /// shard.
-    pub fn resyncing(&self, id: SchemaId) -> Option<SchemaId> {
+    pub(crate) fn resyncing(&self, id: SchemaId) -> Option<SchemaId> {
         let own = self.table(id).ok()?;
         let rows = self.progress.copy.iter().filter(|row| row.is_resyncing());
         if rows.clone().any(|row| row.table == own.name) {
@@ -163,29 +158,29 @@ impl CommittedProgress {
     }
 
     /// Returns the index of a table's copy row.
-    pub fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
+    pub(crate) fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
         let name = &self.table(id)?.name;
         let at = self.progress.copy.iter().position(|row| row.table == *name);
         at.ok_or_else(|| Error::bad_row(name, "expected a copy row, found none"))
     }
 
-    pub fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
+    pub(crate) fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
         self.progress.tables.get(id.0 as usize).ok_or_else(|| unknown_table(id))
     }
 
     /// Returns the target's definition of the table with this source name.
-    pub fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
+    pub(crate) fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
         Ok(self.named(name)?.1.on_target().into_owned())
     }
 
     /// Returns the table with this source name, and its index.
-    pub fn named(&self, name: &TableName) -> Result<(usize, &TableSchema), Error> {
+    pub(crate) fn named(&self, name: &TableName) -> Result<(usize, &TableSchema), Error> {
         let found = self.progress.tables.iter().enumerate().find(|(_, table)| table.name == *name);
         found.ok_or_else(|| Error::bad_row(name, "expected a definition of each copied table, found none"))
     }
 
     /// Records a commit that the target has confirmed. `conflicts` is the value that `statements` returned for it.
-    pub fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
+    pub(crate) fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
         let has_other_tables = !next.copied.is_empty() || next.replaced.is_some() || next.edit.is_some();
         if let Some(edit) = next.edit {
             edit.apply(&mut self.progress);
@@ -210,23 +205,23 @@ impl CommittedProgress {
     }
 
     /// Sets the transactions that an operator skipped. Each skip is recorded when its transaction becomes part of progress.
-    pub fn set_skips(&mut self, skips: Skips) {
+    pub(crate) fn set_skips(&mut self, skips: Skips) {
         self.skips = skips;
         self.refresh_pending_records();
     }
 
-    pub fn is_skipped(&self, gtid: &TransactionId) -> bool {
+    pub(crate) fn is_skipped(&self, gtid: &TransactionId) -> bool {
         !self.skips.is_empty() && self.skips.contains_key(&gtid.to_string())
     }
 
     /// Returns whether an upcoming commit must also write skip or conflict records. If so, each commit has to be checked with
     /// `has_records_for`.
-    pub fn has_pending_records(&self) -> bool {
+    pub(crate) fn has_pending_records(&self) -> bool {
         self.has_pending_records
     }
 
     /// Returns whether committing any of these transactions also writes skip or conflict records.
-    pub fn has_records_for(&self, transactions: &TransactionSet) -> bool {
+    pub(crate) fn has_records_for(&self, transactions: &TransactionSet) -> bool {
         self.has_pending_records && self.skipped_or_paused().any(|gtid| transactions.contains(&gtid))
     }
 
@@ -246,14 +241,14 @@ impl CommittedProgress {
 
     /// Returns the statements that write the origin mark, which must run first in any transaction that changes rows. Returns
     /// `None` if the job has no loop guard.
-    pub fn origin_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
+    pub(crate) fn origin_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
         let origin = || next.origin.through(&self.progress.source_uuid);
         owner
             .has_loop_guard()
             .then(|| origin_mark(owner.meta(), owner.job(), &origin()))
     }
 
-    pub fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
+    pub(crate) fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
         let progress = next.replaced.as_deref().unwrap_or(&self.progress);
         ProgressCommit {
             seq: next.seq,
@@ -269,7 +264,7 @@ impl CommittedProgress {
     /// Returns the statements to run together with the progress update, and the state of the conflicts after the commit. The
     /// statements store changed definitions and copy rows, and record skipped transactions and transactions that paused the job.
     /// `conflicts` is the state so far, including the conflicts that this commit records.
-    pub fn statements(
+    pub(crate) fn statements(
         &self,
         owner: &Owner,
         conflicts: RecordedConflicts,
@@ -332,7 +327,7 @@ impl CommittedProgress {
 }
 
 /// Returns a table's copy row as it will be after this chunk is committed.
-pub fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
+pub(crate) fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
     CopyRow {
         cursor: chunk.high.clone().or_else(|| before.cursor.clone()),
         rows: before.rows + chunk.rows.len() as u64,

@@ -29,7 +29,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// What a transaction writes to peer's own tables.
 #[derive(Debug)]
-pub struct CommitFrame {
+pub(crate) struct CommitFrame {
     /// The origin mark, which runs before the transaction's rows; `None` if the job has no loop guard.
     pub origin_mark: Option<String>,
     /// The statements that run after the transaction's rows.
@@ -80,16 +80,16 @@ impl Committer {
     }
 
     /// Returns the main connection, and opens it if necessary.
-    pub async fn session(&mut self) -> Result<&mut ApplySession, Error> {
+    pub(crate) async fn session(&mut self) -> Result<&mut ApplySession, Error> {
         Ok(self.split().await?.1)
     }
 
-    pub async fn limits(&mut self) -> Result<StatementLimits, Error> {
+    pub(crate) async fn limits(&mut self) -> Result<StatementLimits, Error> {
         Ok(self.session().await?.limits())
     }
 
     /// Rolls back the open transaction, if any.
-    pub async fn rollback(&mut self) -> Result<(), Error> {
+    pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
         match &mut self.session {
             Some(session) => session.rollback().await,
             None => Ok(()),
@@ -105,7 +105,7 @@ impl Committer {
     }
 
     /// Runs a statement on the session that applies rows.
-    pub async fn execute(&mut self, sql: &str) -> Result<u64, Error> {
+    pub(crate) async fn execute(&mut self, sql: &str) -> Result<u64, Error> {
         self.session().await?.session().execute(sql).await
     }
 
@@ -125,7 +125,7 @@ impl Committer {
         self.session = Some(session);
     }
 
-    pub fn committed(&self) -> &CommittedProgress {
+    pub(crate) fn committed(&self) -> &CommittedProgress {
         &self.progress
     }
 
@@ -143,12 +143,12 @@ impl Committer {
     }
 
     /// See [`Owner::check_tenure`].
-    pub fn check_tenure(&self) -> Result<(), Error> {
+    pub(crate) fn check_tenure(&self) -> Result<(), Error> {
         self.owner.check_tenure(self.progress.get().seq)
     }
 
     /// Waits for `work`, which runs on another session and may take hours, and sends heartbeats meanwhile.
-    pub async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
+    pub(crate) async fn with_heartbeats<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
         let mut work = std::pin::pin!(work);
         loop {
             self.keep_alive()?;
@@ -159,7 +159,7 @@ impl Committer {
     }
 
     /// Returns the meta table statements that another connection must run for this commit.
-    pub fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
+    pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
         let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
         CommitFrame {
             origin_mark: self.progress.origin_mark(&self.owner, next),
@@ -169,13 +169,13 @@ impl Committer {
     }
 
     /// Records a commit that another connection made and that changed no conflict records.
-    pub fn confirm(&mut self, next: NextProgress) -> Seq {
+    pub(crate) fn confirm(&mut self, next: NextProgress) -> Seq {
         let conflicts = self.progress.conflicts().clone();
         self.progress.commit(next, conflicts)
     }
 
     /// If the job has a loop guard, writes the origin mark at the start of the transaction.
-    pub async fn write_origin_mark(&mut self, next: &NextProgress) -> Result<(), Error> {
+    pub(crate) async fn write_origin_mark(&mut self, next: &NextProgress) -> Result<(), Error> {
         match self.progress.origin_mark(&self.owner, next) {
             Some(mark) => self.execute(&mark).await.map(drop),
             None => Ok(()),
@@ -183,7 +183,7 @@ impl Committer {
     }
 
     /// Commits progress together with the meta table statements `inside`, without user rows.
-    pub async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
+    pub(crate) async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
         match self.try_commit(&[], inside, next, commit_us).await {
             Ok(seq) => Ok(seq),
             Err(failure) => Err(self.owner.explain(failure, &[]).await),
@@ -251,7 +251,7 @@ impl Committer {
     }
 
     /// Runs `DELETE FROM rows`, and commits progress in the same transaction.
-    pub async fn commit_deleting(&mut self, rows: &str, next: NextProgress) -> Result<Seq, Error> {
+    pub(crate) async fn commit_deleting(&mut self, rows: &str, next: NextProgress) -> Result<Seq, Error> {
         let deleted = match self.write_origin_mark(&next).await {
             Ok(()) => self.session().await?.delete_all(rows).await,
             Err(error) => Err(error),
@@ -264,7 +264,7 @@ impl Committer {
 
     /// Commits progress after a table was emptied. If the transaction that deleted the rows is still open, both are committed
     /// together.
-    pub async fn commit_after_clearing(&mut self, next: NextProgress) -> Result<Seq, Error> {
+    pub(crate) async fn commit_after_clearing(&mut self, next: NextProgress) -> Result<Seq, Error> {
         match self.commit_open(self.progress.conflicts().clone(), next, 0).await {
             Ok(seq) => Ok(seq),
             Err(failure) => {
@@ -275,7 +275,7 @@ impl Committer {
     }
 
     /// Rolls back a transaction that spans several calls, and returns the cause of its failure.
-    pub async fn abort(&mut self, failure: GroupFailure) -> Error {
+    pub(crate) async fn abort(&mut self, failure: GroupFailure) -> Error {
         if !failure.error().is_some_and(Error::is_connection_gone)
             && let Err(error) = self.rollback().await
         {
@@ -285,7 +285,7 @@ impl Committer {
     }
 
     /// Closes the connection that writes rows. The caller may still release the owner.
-    pub async fn close(self) -> Owner {
+    pub(crate) async fn close(self) -> Owner {
         if let Some(session) = self.session {
             session.close().await;
         }

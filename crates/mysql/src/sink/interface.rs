@@ -3,13 +3,12 @@
 use std::convert::Infallible;
 
 use peer_flow::error::FlowError;
-use peer_flow::sink::meter::{SinkMeter, StallSource};
-use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
+use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
 use peer_replication::check::finding::Finding;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
-use peer_replication::job::spec::JobSpec;
-use peer_replication::ownership::fence::AcquireRequest;
-use peer_replication::stream::progress::Progress;
+use peer_replication::job::JobSpec;
+use peer_replication::ownership::AcquireRequest;
+use peer_replication::stream::Progress;
 use tokio_util::sync::CancellationToken;
 
 use crate::session::Session;

@@ -8,10 +8,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_flow::sink::meter::{SinkMeter, StallSource};
+use peer_flow::sink::{SinkMeter, StallSource};
 use peer_flow::timer::aligned_ticker;
 use peer_replication::ids::JobId;
-use peer_replication::job::status::{LockHolder, LockWait};
+use peer_replication::job::{LockHolder, LockWait};
 use peer_schema::quote;
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -36,7 +36,7 @@ const HOLDER: &str = "CAST(holder.PROCESSLIST_ID AS UNSIGNED), COALESCE(holder.P
     COALESCE(UPPER(SUBSTRING_INDEX(LEFT(TRIM(holder.PROCESSLIST_INFO), 20), ' ', 1)), '')";
 
 /// Reports to `meter` which session holds the locks that block the job.
-pub async fn watch(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
+pub(crate) async fn watch(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
     let mut watch = LockWatch {
         spec,
         job,

@@ -7,8 +7,8 @@
 mod applier;
 mod committed_progress;
 mod committer;
-pub mod conflicts;
-pub mod ddl;
+pub(crate) mod conflicts;
+mod ddl;
 mod interface;
 mod lock_waits;
 mod owner;
@@ -19,8 +19,15 @@ pub mod rows;
 mod session_pool;
 mod table_manager;
 pub mod tables;
-pub mod target;
+mod target;
 mod target_reachability;
-pub mod target_server;
+mod target_server;
 mod target_tables;
 pub mod writer;
+
+pub use committer::Committer;
+pub use owner::Owner;
+pub use table_manager::TableManager;
+pub use target::Target;
+pub use target_server::{TargetServers, TargetSpec};
+pub use target_tables::TargetTables;

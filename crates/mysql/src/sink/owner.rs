@@ -9,8 +9,8 @@ use std::sync::Arc;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use peer_replication::job::database::address;
-use peer_replication::ownership::fence::{AcquireRequest, FenceRow};
-use peer_replication::stream::origin::Origin;
+use peer_replication::ownership::{AcquireRequest, FenceRow};
+use peer_replication::stream::Origin;
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -43,7 +43,7 @@ pub struct Owner {
 
 impl Owner {
     /// Takes the fence with a new epoch and kills the sessions of all older owners.
-    pub async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
+    pub(crate) async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
         let meta = Meta::new(&target.sink().meta_schema);
         let mut control = target.pool().borrow().await?;
         meta.ensure(&mut control).await?;
@@ -63,38 +63,38 @@ impl Owner {
         })
     }
 
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
     /// Returns how many consecutive previous owners died right after taking the job.
-    pub fn previous_crashes(&self) -> u32 {
+    pub(crate) fn previous_crashes(&self) -> u32 {
         self.previous_crashes
     }
 
-    pub fn job(&self) -> &JobId {
+    pub(crate) fn job(&self) -> &JobId {
         &self.job
     }
 
-    pub fn meta(&self) -> &Meta {
+    pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    pub fn server_uuid(&self) -> &str {
+    pub(crate) fn server_uuid(&self) -> &str {
         &self.server_uuid
     }
 
-    pub fn flavor(&self) -> Flavor {
+    pub(crate) fn flavor(&self) -> Flavor {
         self.flavor
     }
 
     /// Returns `host:port`, for errors.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         address(&self.target.sink().endpoint)
     }
 
     /// Returns an `Error::Unexpected` about the target.
-    pub fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
+    pub(crate) fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
         Error::Unexpected {
             address: self.address(),
             found: found.into(),
@@ -104,24 +104,24 @@ impl Owner {
 
     /// Sets the source server. If the job has a loop guard, sessions opened after this call mark their DDL as originating from
     /// that server.
-    pub fn set_source(&mut self, server_uuid: &str) {
+    pub(crate) fn set_source(&mut self, server_uuid: &str) {
         if self.has_loop_guard() {
             self.origin = Origin::default().through(server_uuid).signed(self.origin.key());
         }
     }
 
     /// Returns whether writes must be marked with their origin.
-    pub fn has_loop_guard(&self) -> bool {
+    pub(crate) fn has_loop_guard(&self) -> bool {
         self.target.sink().has_loop_guard
     }
 
     /// Returns the origin with which this owner's sessions mark their DDL.
-    pub fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         &self.origin
     }
 
     /// Borrows a session for queries and for the meta tables.
-    pub async fn control(&self) -> Result<PooledSession, Error> {
+    pub(crate) async fn control(&self) -> Result<PooledSession, Error> {
         let control = self.target.pool().borrow().await?;
         self.require_same_server(&control)?;
         Ok(control)
@@ -136,14 +136,14 @@ impl Owner {
         Err(Error::lost(session.address(), reason))
     }
 
-    pub async fn connect(&mut self) -> Result<ApplySession, Error> {
+    pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
         let mut session = ApplySession::connect(&self.target.sink().endpoint).await?;
         session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
         Ok(session)
     }
 
-    pub async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
+    pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
         let mut session = Session::connect_for_rows(&self.target.sink().endpoint).await?;
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
@@ -153,7 +153,7 @@ impl Owner {
 
     /// Opens the session that applies a schema change from the source. A job has only one such session, so any left by an earlier
     /// owner is killed.
-    pub async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
+    pub(crate) async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
         let mut session = self.connect_for_ddl().await?;
         ddl_session::lock(&mut session, &mut *self.control().await?, &self.meta, &self.job).await?;
         match self.fence().await?.map(|row| row.epoch) {
@@ -163,14 +163,14 @@ impl Owner {
     }
 
     /// Closes a registered session, and removes it from the list of those that the next owner kills.
-    pub async fn close_session(&mut self, session: Session) -> Result<(), Error> {
+    pub(crate) async fn close_session(&mut self, session: Session) -> Result<(), Error> {
         let conn_id = session.connection_id();
         session.close().await;
         self.forget(conn_id).await
     }
 
     /// Unregisters a closed connection.
-    pub async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
+    pub(crate) async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
         registered_session::unregister(&mut *self.control().await?, &self.meta, &self.job, self.epoch, conn_id).await
     }
 
@@ -180,17 +180,17 @@ impl Owner {
     }
 
     /// Kills a connection whose statement would otherwise keep running.
-    pub async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
+    pub(crate) async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
         registered_session::kill(&mut *self.control().await?, conn_id.into()).await
     }
 
     /// Returns the statement that advances the job's progress, or fails if a newer owner exists. It is sent just before COMMIT.
-    pub fn progress_statement(&self, commit: &ProgressCommit) -> String {
+    pub(crate) fn progress_statement(&self, commit: &ProgressCommit) -> String {
         progress_statement(&self.meta, &self.job, self.epoch, commit)
     }
 
     /// Returns the cause of a failed transaction, which has already been rolled back.
-    pub async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
+    pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
         match failure {
             GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => match self.rejection_cause().await {
                 Ok(lost) | Err(lost) => lost,
@@ -216,7 +216,7 @@ impl Owner {
     }
 
     /// Records the peer that is about to run the source task, and returns the new source epoch, which identifies that task.
-    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
+    pub(crate) async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
         let before = self.fence().await?.map(|row| row.src_epoch).unwrap_or_default();
         let next = SourceEpoch(before.0 + 1);
         let sql = format!(
@@ -242,14 +242,14 @@ impl Owner {
     }
 
     /// Fails if the target was last seen with another owner, or without a commit of this owner. `seq` is its latest commit.
-    pub fn check_tenure(&self, seq: Seq) -> Result<(), Error> {
+    pub(crate) fn check_tenure(&self, seq: Seq) -> Result<(), Error> {
         self.tenure.committed(seq);
         self.tenure.check()
     }
 
     /// Releases the job, so that the next owner can take over without delay. `ending` is a session that has just been killed, if
     /// any. It stays registered, so that the next owner waits for it to end.
-    pub async fn release(self, ending: Option<u32>) -> Result<(), Error> {
+    pub(crate) async fn release(self, ending: Option<u32>) -> Result<(), Error> {
         self.target.heartbeats().withdraw(&self.tenure).await;
         fence::release(&mut *self.control().await?, &self.meta, &self.job, self.epoch, ending).await?;
         Ok(())

@@ -28,7 +28,7 @@ const LIMIT_WAIT: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub struct SessionPool {
+pub(crate) struct SessionPool {
     endpoint: DatabaseSpec,
     /// The most recently used session is last.
     idle: Mutex<Vec<Session>>,
@@ -41,14 +41,14 @@ pub struct SessionPool {
 /// A borrowed session. It must have no open transaction and unchanged settings when it is dropped. It is reused only if all
 /// statements have succeeded.
 #[derive(Debug)]
-pub struct PooledSession {
+pub(crate) struct PooledSession {
     pool: Arc<SessionPool>,
     /// `None` while the session is being opened.
     session: Option<Session>,
 }
 
 impl SessionPool {
-    pub fn new(endpoint: DatabaseSpec) -> Arc<Self> {
+    pub(crate) fn new(endpoint: DatabaseSpec) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
             idle: Mutex::default(),
@@ -60,7 +60,7 @@ impl SessionPool {
 
     /// # Errors
     /// A new session cannot be opened, or the secret no longer permits the login.
-    pub async fn borrow(self: &Arc<Self>) -> Result<PooledSession, Error> {
+    pub(crate) async fn borrow(self: &Arc<Self>) -> Result<PooledSession, Error> {
         loop {
             let mut borrowed = self.reserve().await;
             match &mut borrowed.session {
@@ -86,7 +86,7 @@ impl SessionPool {
     }
 
     /// Opens a control session that does not belong to the pool.
-    pub async fn open(&self) -> Result<Session, Error> {
+    pub(crate) async fn open(&self) -> Result<Session, Error> {
         let mut session = Session::connect(&self.endpoint).await?;
         fence::prepare_control(&mut session).await?;
         Ok(session)
@@ -104,7 +104,7 @@ impl SessionPool {
     }
 
     /// Closes the sessions that have not been needed for a while.
-    pub fn shrink(&self) {
+    pub(crate) fn shrink(&self) {
         close(self.idle.lock().extract_if(.., |session| session.idle_time() > IDLE_MAX));
     }
 }

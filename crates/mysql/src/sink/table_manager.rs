@@ -5,16 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::try_join_all;
 use itertools::Itertools;
-use peer_replication::apply::group::Group;
-use peer_replication::copy::deferred_index::deferred_indexes;
+use peer_replication::apply::Group;
+use peer_replication::copy::deferred_indexes;
 use peer_replication::ids::Seq;
-use peer_replication::job::spec::ExistingTable;
+use peer_replication::job::ExistingTable;
 use peer_replication::resync::ownership::{self, OtherWriters};
-use peer_replication::stream::item::CopyPlan;
-use peer_replication::stream::progress::{CopyRow, ExistingRowsAction, Progress};
+use peer_replication::stream::{CopyPlan, CopyRow, ExistingRowsAction, Progress};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -45,24 +44,24 @@ impl<'a> TableManager<'a> {
     }
 
     /// Registers the tables in the committed progress again.
-    pub async fn register_tables(&mut self) -> Result<(), Error> {
+    pub(crate) async fn register_tables(&mut self) -> Result<(), Error> {
         let (owner, progress) = self.committer.owner_and_progress();
         self.tables.register_all(owner, &progress.get().tables).await
     }
 
     /// Rereads the target's definitions of the tables with these numbers, after they changed.
-    pub async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
+    pub(crate) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
         let (owner, session, progress) = self.committer.split().await?;
         self.tables.refresh(owner, session, &progress.get().tables, changed).await
     }
 
     /// Registers a table for the groups that follow. Only `start` stores its definition on the target.
-    pub async fn register_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+    pub(crate) async fn register_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         self.tables.name(self.committer.owner(), id, table).await
     }
 
     /// Checks for triggers that were created on the job's tables. Depending on the job's settings, either drops them or fails.
-    pub async fn check_triggers(&mut self) -> Result<(), Error> {
+    pub(crate) async fn check_triggers(&mut self) -> Result<(), Error> {
         self.tables.check_triggers(self.committer.owner()).await
     }
 
@@ -72,7 +71,7 @@ impl<'a> TableManager<'a> {
     }
 
     /// Sets the connection up for row events if any table uses them. Call it between transactions.
-    pub async fn prepare_row_events(&mut self) -> Result<(), Error> {
+    pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
         if self.tables.has_row_events() && !self.committer.session().await?.accepts_row_events().await? {
             self.tables.disable_row_events();
         }
@@ -80,7 +79,7 @@ impl<'a> TableManager<'a> {
     }
 
     /// Fails if this group has a cascading change that must be sent as SQL and the target would not perform the whole cascade.
-    pub async fn check_cascades(&mut self, group: &Group) -> Result<(), Error> {
+    pub(crate) async fn check_cascades(&mut self, group: &Group) -> Result<(), Error> {
         if !self.tables.has_sql_cascade(group)? {
             return Ok(());
         }
@@ -90,7 +89,7 @@ impl<'a> TableManager<'a> {
 
     /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.
     /// `created` counts the tables that exist so far.
-    pub async fn start(&mut self, mut first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
+    pub(crate) async fn start(&mut self, mut first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
         let source_uuid = &first.source_uuid;
         let tables = &mut first.tables;
         let (owner, session, _) = self.committer.split().await?;
@@ -200,7 +199,7 @@ impl<'a> TableManager<'a> {
 
     /// Creates a table unless it already exists on the target. `tables` lists all tables of the job. `existing_tables` lists the target
     /// tables that the new table's foreign keys may reference; the new table is appended to it. Sets the plain columns of `source`.
-    pub async fn create_table(
+    pub(crate) async fn create_table(
         &mut self,
         tables: &[TableSchema],
         source: &mut TableSchema,
@@ -269,12 +268,12 @@ impl<'a> TableManager<'a> {
     }
 
     /// Returns who else writes to the target table of `table`, which is one of `tables`.
-    pub async fn writers(&mut self, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
+    pub(crate) async fn writers(&mut self, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
         shared::writers(self.committer.owner(), tables, table).await
     }
 
     /// Prepares an existing table for a resynchronization that an operator has asked for. `known` is the definition that the job had for it.
-    pub async fn prepare_resync(
+    pub(crate) async fn prepare_resync(
         &mut self,
         tables: &[TableSchema],
         known: Option<&TableSchema>,
@@ -322,7 +321,7 @@ impl<'a> TableManager<'a> {
     }
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
-    pub async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
+    pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
         let outcome = counters::raise(self.committer.session().await?.session(), &table.on_target().name, next).await;
         // Roll back, because inspecting a table locks it until the transaction ends.
         self.committer.rollback().await?;

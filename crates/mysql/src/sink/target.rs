@@ -8,13 +8,10 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use peer_replication::apply::group::Group;
+use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
-use peer_replication::ownership::fence::AcquireRequest;
-use peer_replication::stream::item::{Chunk, CopyPlan};
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::scope_change::ScopeChange;
+use peer_replication::ownership::AcquireRequest;
+use peer_replication::stream::{Chunk, CopyPlan, CopyRow, Origin, Progress, ScopeChange};
 use peer_schema::sql::name::TableName;
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +41,7 @@ pub struct Target {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TargetEvent {
+pub(crate) enum TargetEvent {
     /// `completed` has something to return.
     Completed,
     /// `build_pending_indexes` has something to do.
@@ -97,7 +94,7 @@ impl Target {
         TableManager::new(&mut self.committer, &mut self.tables)
     }
 
-    pub fn resolver(&mut self) -> ConflictResolver<'_> {
+    pub(crate) fn resolver(&mut self) -> ConflictResolver<'_> {
         ConflictResolver::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
     }
 
@@ -111,12 +108,12 @@ impl Target {
     }
 
     /// Returns the number of tables of a new job that exist so far.
-    pub fn tables_created(&self) -> Arc<AtomicUsize> {
+    pub(crate) fn tables_created(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.tables_created)
     }
 
     /// Returns whether the job has a loop guard and a change with this origin has already passed through the target.
-    pub fn is_looped_back(&self, origin: &Origin) -> bool {
+    pub(crate) fn is_looped_back(&self, origin: &Origin) -> bool {
         let owner = self.committer.owner_ref();
         owner.has_loop_guard() && origin.contains(owner.server_uuid())
     }
@@ -174,7 +171,7 @@ impl Target {
 
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
     /// failures, or if one of those transactions was skipped or paused the job.
-    pub fn may_submit_chunk(&self, before: Option<&Group>) -> bool {
+    pub(crate) fn may_submit_chunk(&self, before: Option<&Group>) -> bool {
         !self.queue.chunks_are_serial() && !before.is_some_and(|before| self.committer.committed().has_records_for(&before.added))
     }
 
@@ -194,7 +191,7 @@ impl Target {
     }
 
     /// Waits for the next event. Never returns if nothing is in flight and no index build is due. Cancel-safe.
-    pub async fn event(&mut self) -> TargetEvent {
+    pub(crate) async fn event(&mut self) -> TargetEvent {
         let is_index_due = self.committer.committed().is_index_due();
         tokio::select! {
             () = self.queue.ended() => TargetEvent::Completed,
@@ -216,12 +213,15 @@ impl Target {
     }
 
     /// Commits a finished index build and returns its table's copy row, or starts the next build. Nothing may be in flight.
-    pub async fn build_pending_indexes(&mut self) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn build_pending_indexes(&mut self) -> Result<Option<CopyRow>, Error> {
         self.indexes.proceed(&mut self.committer).await
     }
 
     /// Returns the next index build for these tables; `None` if they have all their indexes.
-    pub async fn build_before(&mut self, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<Option<IndexBuild>, Error> {
+    pub(crate) async fn build_before(
+        &mut self,
+        is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
+    ) -> Result<Option<IndexBuild>, Error> {
         self.indexes.build_before(is_needed, &mut self.committer).await
     }
 

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::MysqlSink;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -8,18 +8,15 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
-use peer_replication::apply::group::{Group, GroupLimits, Grouper};
-use peer_replication::apply::group_tables::GroupTables;
-use peer_replication::apply::net_effect::{NetEffect, TableEffect};
-use peer_replication::job::spec::{ExistingTable, MysqlSink};
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::stream::item::TxnPart;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
-use peer_schema::row::minimal_image::MinimalImages;
+use peer_replication::apply::{
+    ConflictPolicy, Group, GroupLimits, GroupTables, Grouper, NetEffect, OnConflict, RowCheck, TableEffect,
+};
+use peer_replication::job::{ExistingTable, MysqlSink};
+use peer_replication::scope::ProtectedSchemas;
+use peer_replication::stream::TxnPart;
+use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, SchemaId, TableSchema};
 use tracing::warn;
 
 use crate::error::Error;
@@ -33,9 +30,9 @@ use crate::sink::tables::triggers;
 
 /// Minimum number of rows that a table must have in a group for row events to be used. Fewer rows are sent as SQL, because SQL
 /// can share a packet with the COMMIT and row events cannot.
-pub const GROUP_ROWS_MIN: usize = 16;
+pub(crate) const GROUP_ROWS_MIN: usize = 16;
 /// A value for `rows_min` that restricts row events to changes that SQL cannot replicate.
-pub const PREFER_SQL: usize = usize::MAX;
+pub(crate) const PREFER_SQL: usize = usize::MAX;
 
 /// Number of queries between two heartbeats. Each query covers [`TABLES_PER_BATCH`] tables.
 const CHUNKS_PER_HEARTBEAT: usize = 5;
@@ -47,7 +44,7 @@ const ANY_SIZE: GroupLimits = GroupLimits {
 };
 
 #[derive(Clone, Debug)]
-pub struct TargetTable {
+pub(crate) struct TargetTable {
     pub sql: Arc<TableSql>,
     /// `None` if rows of this table go as SQL.
     pub events: Option<Arc<RowEvents>>,
@@ -58,7 +55,7 @@ pub struct TargetTable {
 impl TargetTable {
     /// Returns the statements for one effect. An effect with fewer than `rows_min` rows is sent as SQL, unless SQL's affected-row
     /// counts could not verify it or the table requires row events.
-    pub fn statements(
+    pub(crate) fn statements(
         &self,
         effect: &TableEffect,
         rows_min: usize,
@@ -101,7 +98,7 @@ impl TargetTable {
     }
 
     /// Returns the statements that insert copied rows. `rows_min` has the same meaning as in `statements`.
-    pub fn insert(
+    pub(crate) fn insert(
         &self,
         id: SchemaId,
         rows: &[Row],
@@ -115,11 +112,11 @@ impl TargetTable {
         self.statements(&effect, rows_min, limits, RowCheck::Key)
     }
 
-    pub fn prefers_row_events(&self) -> bool {
+    pub(crate) fn prefers_row_events(&self) -> bool {
         self.events.as_ref().is_some_and(|events| events.are_preferred())
     }
 
-    pub fn needs_row_events(&self) -> bool {
+    pub(crate) fn needs_row_events(&self) -> bool {
         self.events.as_ref().is_some_and(|events| events.are_required())
     }
 }
@@ -143,7 +140,7 @@ pub struct TargetTables {
 }
 
 impl TargetTables {
-    pub fn new(protected: ProtectedSchemas, spec: &MysqlSink) -> Self {
+    pub(crate) fn new(protected: ProtectedSchemas, spec: &MysqlSink) -> Self {
         Self {
             protected,
             drops_triggers: spec.drop_triggers,
@@ -154,27 +151,27 @@ impl TargetTables {
     }
 
     /// Returns how tables that already have rows before their copy are handled.
-    pub fn existing_table(&self) -> ExistingTable {
+    pub(crate) fn existing_table(&self) -> ExistingTable {
         self.existing_table
     }
 
     /// Whether a table may have rows that a skipped `TRUNCATE` has saved, although the job has not seen that statement.
-    pub fn skips_truncate(&self) -> bool {
+    pub(crate) fn skips_truncate(&self) -> bool {
         self.skips_truncate
     }
 
     /// Adopts the settings of a stream.
-    pub fn set_spec(&mut self, spec: &MysqlSink) {
+    pub(crate) fn set_spec(&mut self, spec: &MysqlSink) {
         self.existing_table = spec.existing_table;
         self.skips_truncate = spec.skips_truncate();
     }
 
-    pub fn protected(&self) -> &ProtectedSchemas {
+    pub(crate) fn protected(&self) -> &ProtectedSchemas {
         &self.protected
     }
 
     /// Registers all tables again, from their source definitions.
-    pub async fn register_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+    pub(crate) async fn register_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
         self.tables.clear();
         self.folding.truncate(0);
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
@@ -187,7 +184,7 @@ impl TargetTables {
     }
 
     /// Registers the tables at these indexes again, and any that share a target table with them.
-    pub async fn refresh(
+    pub(crate) async fn refresh(
         &mut self,
         owner: &mut Owner,
         session: &mut ApplySession,
@@ -219,7 +216,7 @@ impl TargetTables {
     }
 
     /// Registers a table for the groups that follow.
-    pub async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+    pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
         let unique = inspect::unique_index_names(&mut *owner.control().await?, &[name]).await?;
         self.insert(id, table, &unique, owner.flavor())
@@ -249,24 +246,24 @@ impl TargetTables {
     }
 
     /// Checks for triggers that were created on these tables. Depending on the job's settings, either drops them or fails.
-    pub async fn check_triggers(&self, owner: &mut Owner) -> Result<(), Error> {
+    pub(crate) async fn check_triggers(&self, owner: &mut Owner) -> Result<(), Error> {
         triggers::check(owner, &self.names(), self.drops_triggers).await
     }
 
-    pub fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
+    pub(crate) fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
         let table = self.tables.get(id.0 as usize).and_then(Option::as_ref);
         table.ok_or_else(|| unknown_table(id))
     }
 
     /// Switches this table's chunks to INSERT, after LOAD DATA did not store every row exactly.
-    pub fn disable_load_data(&mut self, id: SchemaId) {
+    pub(crate) fn disable_load_data(&mut self, id: SchemaId) {
         if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
             table.is_loadable = false;
         }
     }
 
     /// Returns how rows are checked and how conflicts are handled.
-    pub fn policy(&self) -> ConflictPolicy {
+    pub(crate) fn policy(&self) -> ConflictPolicy {
         self.policy
     }
 
@@ -279,7 +276,12 @@ impl TargetTables {
     }
 
     /// Returns the statements for a group. A table with fewer than `rows_min` rows in the group is written as SQL.
-    pub fn statements(&self, group: &Group, rows_min: usize, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+    pub(crate) fn statements(
+        &self,
+        group: &Group,
+        rows_min: usize,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
         let mut statements = Vec::new();
         for effect in &group.tables {
             let table = self.get(effect.table)?;
@@ -289,7 +291,7 @@ impl TargetTables {
     }
 
     /// Folds some changes of one transaction, and returns their statements.
-    pub fn batch_statements<'a>(
+    pub(crate) fn batch_statements<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
         limits: StatementLimits,
@@ -307,7 +309,7 @@ impl TargetTables {
     }
 
     /// Returns whether this group has a cascading change that cannot be sent as a row event.
-    pub fn has_sql_cascade(&self, group: &Group) -> Result<bool, Error> {
+    pub(crate) fn has_sql_cascade(&self, group: &Group) -> Result<bool, Error> {
         let changes = group.tables.iter().flat_map(|effect| &effect.in_order);
         for change in changes.filter(|change| matches!(change, Change::Cascade(_))) {
             match &self.get(change.table())?.events {
@@ -318,12 +320,12 @@ impl TargetTables {
         Ok(false)
     }
 
-    pub fn folding(&self) -> &GroupTables {
+    pub(crate) fn folding(&self) -> &GroupTables {
         &self.folding
     }
 
     /// Folds one transaction of a group that had a conflict.
-    pub fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
+    pub(crate) fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
         let mut grouper = Grouper::new(ANY_SIZE);
         for (id, table) in self.folding.in_order() {
             grouper.set_table(id, table.schema.clone());
@@ -340,7 +342,7 @@ impl TargetTables {
     ///
     /// # Errors
     /// The connection is gone.
-    pub async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
+    pub(crate) async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
         self.disable_row_events();
         if !session.accepts_row_events().await? {
             return Ok(());
@@ -372,18 +374,18 @@ impl TargetTables {
         Ok(())
     }
 
-    pub fn has_row_events(&self) -> bool {
+    pub(crate) fn has_row_events(&self) -> bool {
         self.tables.iter().flatten().any(|table| table.events.is_some())
     }
 
     /// Switches all tables from row events to SQL.
-    pub fn disable_row_events(&mut self) {
+    pub(crate) fn disable_row_events(&mut self) {
         self.tables.iter_mut().flatten().for_each(|table| table.events = None);
         self.is_minimal_known = false;
     }
 
     /// Records that the server rejected row events but accepted the same rows as SQL.
-    pub fn on_row_events_refused(&mut self, owner: &Owner) {
+    pub(crate) fn on_row_events_refused(&mut self, owner: &Owner) {
         if !self.tables.iter().flatten().any(TargetTable::prefers_row_events) {
             return;
         }
@@ -429,7 +431,7 @@ impl TargetTables {
 
     /// Requests full images if this conflicting group has partial ones, and returns whether it did. The request is made only
     /// once, because if the source server itself logs minimal images, asking again would not help.
-    pub fn request_full_images(&mut self, group: &Group) -> bool {
+    pub(crate) fn request_full_images(&mut self, group: &Group) -> bool {
         let mut changes = group.parts.iter().flat_map(|part| &part.changes);
         let is_asked = self.may_be_minimal && !self.needs_full_images;
         let is_wanted = is_asked && changes.any(|change| matches!(change, Change::Partial { .. }));
@@ -438,6 +440,6 @@ impl TargetTables {
     }
 }
 
-pub fn unknown_table(id: SchemaId) -> Error {
+pub(crate) fn unknown_table(id: SchemaId) -> Error {
     Error::bad_row(format!("table {}", id.0), "the stream has not announced this table")
 }

@@ -8,14 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use peer_replication::job::spec::JobSpec;
-use peer_replication::job::status::DefinitionProgress;
-use peer_replication::scope::rule::SelectedTable;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::job::{DefinitionProgress, JobSpec};
+use peer_replication::scope::SelectedTable;
+use peer_replication::stream::{BinlogPosition, PositionForm, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +61,7 @@ pub async fn read_all(
 ///
 /// # Errors
 /// Same as `read_all`.
-pub async fn read_one(
+pub(crate) async fn read_one(
     session: &mut Session,
     spec: &JobSpec,
     table: &TableName,
@@ -74,7 +72,7 @@ pub async fn read_one(
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum TableSubset<'a> {
+pub(crate) enum TableSubset<'a> {
     All,
     /// This table, if the job selects it and it exists.
     One(&'a TableName),
@@ -84,7 +82,7 @@ pub enum TableSubset<'a> {
 
 /// Reads and caches table definitions. A definition is reread only if a statement may have changed it, so later calls are fast.
 #[derive(Debug)]
-pub struct DefinitionReader {
+pub(crate) struct DefinitionReader {
     form: PositionForm,
     /// The end of the part of the binary log that was searched for changes to `known`.
     checked_until: BinlogPosition,
@@ -98,7 +96,7 @@ impl DefinitionReader {
     ///
     /// # Errors
     /// The server has no binlog, or the account may not see it.
-    pub async fn from_now(session: &mut Session, form: PositionForm) -> Result<Self, Error> {
+    pub(crate) async fn from_now(session: &mut Session, form: PositionForm) -> Result<Self, Error> {
         Ok(Self {
             form,
             checked_until: positions::binlog_end(session).await?,
@@ -111,7 +109,12 @@ impl DefinitionReader {
     ///
     /// # Errors
     /// Same as `read_all`.
-    pub async fn read(&mut self, session: &mut Session, spec: &JobSpec, which: TableSubset<'_>) -> Result<Definitions, Error> {
+    pub(crate) async fn read(
+        &mut self,
+        session: &mut Session,
+        spec: &JobSpec,
+        which: TableSubset<'_>,
+    ) -> Result<Definitions, Error> {
         let Self {
             form,
             checked_until,

@@ -3,6 +3,8 @@
 pub mod binlog;
 pub mod chunks;
 pub mod definitions;
-pub mod replica_set;
+pub(crate) mod replica_set;
 pub mod session;
 pub mod tables;
+
+pub use replica_set::ReplicaSet;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::SourceSpec;
 use peer_replication::redactable;
 use peer_replication::stream::failover::{ServerState, SplitBrain, choose};
 use tokio::time::{Instant, sleep, timeout};
@@ -75,7 +75,7 @@ impl ReplicaSet {
 
     /// Waits until the job should stop reading from `current`, and returns the reason. This does not detect a dead server; the
     /// binlog stream does that.
-    pub async fn superseded(mut self, current: &DatabaseSpec) -> Error {
+    pub(crate) async fn superseded(mut self, current: &DatabaseSpec) -> Error {
         if let [only] = &self.servers[..] {
             group_primaries::primary_changed(&only.spec, current).await;
             return failover_error(&format!("another member of {}", only.spec.host), &address(current));

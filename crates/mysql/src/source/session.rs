@@ -40,7 +40,7 @@ pub async fn prepare(session: &mut Session) -> Result<(), Error> {
 }
 
 /// Closes a session that has not been used for a while.
-pub fn close_if_idle(session: &mut Option<Session>) {
+pub(crate) fn close_if_idle(session: &mut Option<Session>) {
     if let Some(idle) = session.take_if(|session| session.idle_time() > IDLE_MAX) {
         tokio::spawn(idle.close());
     }

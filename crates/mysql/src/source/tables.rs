@@ -7,17 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peer_flow::patterns::compile_patterns;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Faults;
-use peer_replication::job::spec::{JobSpec, StartPoint, Task};
-use peer_replication::scope::pattern::NamePattern;
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::scope::rule::SelectedTable;
+use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::job::{JobSpec, StartPoint, Task};
 use peer_replication::scope::selection::{self, EmptyRules, SYSTEM_SCHEMAS, choose, choose_one};
-use peer_replication::scope::table_map::map_of;
+use peer_replication::scope::{NamePattern, ProtectedSchemas, SelectedTable, map_of};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::credentials;
 use crate::error::Error;
@@ -98,7 +94,7 @@ async fn missing_tables(session: &mut Session, spec: &JobSpec, named: &[Selected
 
 /// Returns the tables that match the job's rules but are excluded because they look like tables of an online schema change
 /// tool.
-pub async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
+pub(crate) async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
     let found = candidates(session, spec).await?;
     Ok(selection::skipped_helper_tables(&spec.tables, &spec.selection, &found))
 }
@@ -107,7 +103,11 @@ pub async fn skipped_helper_tables(session: &mut Session, spec: &JobSpec) -> Res
 ///
 /// # Errors
 /// The account may not read the table, so its existence is unknown; or the query failed.
-pub async fn selected_table(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<SelectedTable>, Error> {
+pub(crate) async fn selected_table(
+    session: &mut Session,
+    spec: &JobSpec,
+    name: &TableName,
+) -> Result<Option<SelectedTable>, Error> {
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
@@ -147,7 +147,7 @@ async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), 
 ///
 /// # Errors
 /// Same as `inspect::tables`. All faults of the selection itself are in the inner result.
-pub async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
+pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
     let chosen = match chosen(session, spec).await? {
         Ok(chosen) => chosen,
         Err(faults) => return Ok(Err(faults)),
@@ -164,7 +164,7 @@ pub async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<
 ///
 /// # Errors
 /// Same as `mapped`.
-pub async fn definitions_of(
+pub(crate) async fn definitions_of(
     session: &mut Session,
     spec: &JobSpec,
     chosen: &[SelectedTable],
@@ -194,7 +194,7 @@ pub async fn definitions_of(
 ///
 /// # Errors
 /// `Unsuitable` names the first foreign key whose cascades cannot be repeated.
-pub async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
     let is_chosen = |name: &TableName| choose_one(&spec.tables, &spec.selection, name).is_some();
     match cascades::unsupported(tables, tables, is_chosen).into_iter().next() {
         Some(error) if cascades::has_unlogged_cascades(session).await? => Err(error),
@@ -227,7 +227,7 @@ pub async fn schema_collations(session: &mut Session) -> Result<BTreeMap<String,
 }
 
 /// Returns the default collations of the schemas that the job's rules can match.
-pub async fn selected_schema_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
+pub(crate) async fn selected_schema_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
     let mut collations = schema_collations(session).await?;
     let wanted = spec.scope().selector();
     collations.retain(|schema, _| wanted.has_schema(schema));
@@ -235,7 +235,7 @@ pub async fn selected_schema_collations(session: &mut Session, spec: &JobSpec) -
 }
 
 /// Whether the schema holds peer's own tables (docs/algorithms/fenced-commit.md).
-pub async fn is_meta_schema(session: &mut Session, schema: &str) -> Result<bool, Error> {
+pub(crate) async fn is_meta_schema(session: &mut Session, schema: &str) -> Result<bool, Error> {
     Ok(own_schemas(session).await?.iter().any(|own| own == schema))
 }
 

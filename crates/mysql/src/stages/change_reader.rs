@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use peer_flow::error::FlowError;
 use peer_flow::timer::ticker;
-use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::ReaderEvent;
 use thiserror::Error;
 use tokio::time::Interval;
 
@@ -15,14 +15,14 @@ use crate::source::binlog::positions::END_OF_NO_LOG;
 use crate::source::binlog::reader::BinlogReader;
 
 /// Reads the changes of one source in order, starting at a given position.
-pub trait ChangeReader {
+pub(crate) trait ChangeReader {
     /// Waits for the next piece of the stream. Cancel-safe: a dropped call loses nothing. After an error the reader is unusable,
     /// and a new one starts after the last applied transaction.
     fn next(&mut self) -> impl Future<Output = Result<ReaderEvent, SourceError>> + Send;
 }
 
 #[derive(Debug, Error)]
-pub enum SourceError {
+pub(crate) enum SourceError {
     /// A MySQL server failed, or has something that cannot be replicated.
     #[error(transparent)]
     MySql(#[from] crate::error::Error),
@@ -41,10 +41,10 @@ impl ChangeReader for BinlogReader {
 }
 
 /// The reader for a job with `binlog = false`. It only ever reports that nothing has changed.
-pub struct IdleSource(Interval);
+pub(crate) struct IdleSource(Interval);
 
 impl IdleSource {
-    pub fn new(heartbeat: Duration) -> Self {
+    pub(crate) fn new(heartbeat: Duration) -> Self {
         Self(ticker(heartbeat))
     }
 }
@@ -63,17 +63,13 @@ mod tests {
     use std::collections::VecDeque;
 
     use peer_flow::byte_channel::channel;
-    use peer_flow::disk::spill::SpillFolder;
-    use peer_flow::source::channels::Outgoing;
-    use peer_flow::source::series::{CopySeries, ReaderSeries};
+    use peer_flow::disk::SpillFolder;
+    use peer_flow::source::{CopySeries, Outgoing, ReaderSeries};
     use peer_replication::fixtures::spec;
-    use peer_replication::resync::held_chunks::HeldChunks;
-    use peer_replication::stream::binlog_position::BinlogPosition;
-    use peer_replication::stream::item::{Item, TxnPart};
-    use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-    use peer_schema::row::change::{Change, memory_bytes};
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::schema::SchemaId;
+    use peer_replication::resync::HeldChunks;
+    use peer_replication::stream::{BinlogPosition, Item, TransactionId, TransactionSet, TxnPart};
+    use peer_schema::row::{Change, Row, memory_bytes};
+    use peer_schema::table::SchemaId;
     use tokio::sync::watch;
     use tokio::task::JoinSet;
 

@@ -10,14 +10,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use peer_flow::join::unwrap_join;
-use peer_replication::copy::copy_state::CopyState;
-use peer_replication::copy::table_copy::CopyTable;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::copy::{CopyState, CopyTable};
+use peer_replication::diagnostic::Disposition;
+use peer_replication::job::CopySpec;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::CopySpec;
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_schema::row::change::Key;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::stream::{BinlogPosition, is_at_or_after};
+use peer_schema::row::Key;
+use peer_schema::table::SchemaId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -93,16 +92,16 @@ impl ChunkTasks {
     }
 
     #[must_use]
-    pub fn with_copy_spec(self, copy_spec: CopySpec) -> Self {
+    pub(crate) fn with_copy_spec(self, copy_spec: CopySpec) -> Self {
         Self { copy_spec, ..self }
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.running.is_empty()
     }
 
     /// Closes the connections that no task is using.
-    pub fn close_idle(&mut self) {
+    pub(crate) fn close_idle(&mut self) {
         for reader in self.idle.drain(..) {
             tokio::spawn(reader.close());
         }
@@ -253,7 +252,7 @@ impl ChunkTasks {
     ///
     /// # Errors
     /// Returns an earlier read failure once it is clear that no schema change caused it.
-    pub fn check_failed_reads(&mut self, at: &BinlogPosition) -> Result<(), Error> {
+    pub(crate) fn check_failed_reads(&mut self, at: &BinlogPosition) -> Result<(), Error> {
         match self.doubts.iter().position(|(position, _)| is_at_or_after(at, position)) {
             Some(index) => Err(self.doubts.swap_remove(index).1),
             None => Ok(()),

@@ -5,15 +5,13 @@
 //! transactions in that set, because the copy includes them.
 
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::job::JobSpec;
 use peer_replication::redactable;
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::schema_change::{Ddl, DdlStep, Replacement};
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::scope::ProtectedSchemas;
+use peer_replication::stream::{Ddl, DdlStep, Origin, PositionForm, Replacement, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::meta_schema;
@@ -28,7 +26,7 @@ use crate::source::{definitions, tables};
 ///
 /// # Errors
 /// The source is unreachable, its address now leads to a different server, or the table cannot be replicated.
-pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
+pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
     let schema = ddl.defined_table().map(|table| table.schema.clone());
     let is_new_schema = schema
@@ -61,7 +59,7 @@ pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], sou
 
 /// Discards a statement's origin comment unless it is signed by a job that writes to the source. The signature is required
 /// because any user can write such a comment.
-pub async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result<(), Error> {
+pub(crate) async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result<(), Error> {
     const NO_META_SCHEMA: [u16; 2] = [1049, 1146];
     let claimed = std::mem::take(&mut ddl.origin);
     if claimed.is_local() || !spec.has_loop_guard() {

@@ -4,21 +4,16 @@
 
 use peer_replication::ddl::mask_guard;
 use peer_replication::ddl::online_change::swap_intent;
-use peer_replication::diagnostic::fault::Faults;
+use peer_replication::diagnostic::Faults;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::table_map::with_map;
-use peer_replication::stream::catalog::{Catalog, CatalogChange};
-use peer_replication::stream::schema_change::{Ddl, DdlResolution, DdlStep};
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::collation::SqlCollation;
-use peer_schema::definition::cursor::Cursor;
-use peer_schema::definition::index::{IndexOrigin, PRIMARY};
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::{StatementContext, TableDefinition, Unsupported};
+use peer_replication::job::JobSpec;
+use peer_replication::scope::with_map;
+use peer_replication::stream::{Catalog, CatalogChange, Ddl, DdlResolution, DdlStep};
+use peer_schema::definition::{
+    ChangeIntent, Cursor, IndexOrigin, PRIMARY, SqlCollation, StatementContext, TableChange, TableDefinition, Unsupported,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::reshape;
-use peer_schema::table::schema::{ColumnKind, TableSchema};
+use peer_schema::table::{ColumnKind, TableSchema, reshape};
 use tracing::warn;
 
 use crate::credentials;
@@ -31,7 +26,7 @@ use crate::stages::ddl_item;
 
 /// Resolves a schema change, using the job's tables and catalog as they were before the change.
 #[derive(Debug)]
-pub struct DdlResolver<'a> {
+pub(crate) struct DdlResolver<'a> {
     pub spec: &'a JobSpec,
     pub tables: &'a [TableSchema],
     pub catalog: &'a Catalog,
@@ -51,7 +46,7 @@ impl<'a> DdlResolver<'a> {
     ///
     /// # Errors
     /// The source cannot be asked, the new definition does not match the job's rules, or it could reveal masked values.
-    pub async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
+    pub(crate) async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
         self.define(ddl).await?;
         mask_guard::check_ddl(ddl, self.tables, &self.spec.scope().selector()).map_err(Error::refused)
     }

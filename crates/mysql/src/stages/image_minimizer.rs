@@ -6,11 +6,10 @@
 
 use std::collections::HashMap;
 
-use peer_flow::source::channels::MinimalTables;
-use peer_replication::stream::item::Item;
-use peer_schema::row::change::Change;
-use peer_schema::row::minimal_image::MinimalImages;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_flow::source::MinimalTables;
+use peer_replication::stream::Item;
+use peer_schema::row::{Change, MinimalImages};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::sync::watch;
 
 use crate::error::Error;
@@ -41,7 +40,7 @@ impl ImageMinimizer {
     ///
     /// # Errors
     /// A row does not match its table's definition.
-    pub fn minimize(&self, item: Item) -> Result<Item, Error> {
+    pub(crate) fn minimize(&self, item: Item) -> Result<Item, Error> {
         let Item::Txn(mut part) = item else { return Ok(item) };
         let wanted = self.wanted.borrow();
         if !wanted.is_empty() {

@@ -13,22 +13,16 @@ use futures_util::{FutureExt, TryFutureExt};
 use peer_flow::answer_queue::take_all;
 use peer_flow::byte_channel::{ByteReceiver, ByteSender};
 use peer_flow::error::FlowError;
-use peer_flow::source::channels::{InterleaveView, Outgoing, SourceHeartbeat};
-use peer_flow::source::series::CopySeries;
-use peer_replication::copy::table_copy::CopyTable;
+use peer_flow::source::{CopySeries, InterleaveView, Outgoing, SourceHeartbeat};
+use peer_replication::copy::CopyTable;
 use peer_replication::job::database::address;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::job::status::{PreparedWait, SourcePhase};
-use peer_replication::resync::held_chunks::{HeldChunks, ResyncAction};
-use peer_replication::scope::job_scope::{JobScope, ScopeEffect};
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::catalog::Catalog;
-use peer_replication::stream::gap::GapDetector;
-use peer_replication::stream::item::Item;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::resync_step::{ResyncAnswer, ResyncStep};
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::table::schema::TableSchema;
+use peer_replication::job::{JobSpec, PreparedWait, SourcePhase, Task};
+use peer_replication::resync::{HeldChunks, ResyncAction};
+use peer_replication::scope::{JobScope, ScopeEffect};
+use peer_replication::stream::{
+    BinlogPosition, Catalog, GapDetector, Item, ReaderEvent, ResyncAnswer, ResyncStep, TransactionSet, is_at_or_after,
+};
+use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 
 use crate::credentials;

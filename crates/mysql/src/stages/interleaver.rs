@@ -7,23 +7,14 @@
 use std::sync::Arc;
 
 use peer_flow::error::FlowError;
-use peer_replication::copy::copy_state::CopyState;
-use peer_replication::copy::fold::RouteError;
-use peer_replication::copy::table_copy::{CopyTable, DiscardReason};
+use peer_replication::copy::{CopyState, CopyTable, DiscardReason, RouteError};
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::remedy::Remedy;
-use peer_replication::job::status::PreparedWait;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_replication::stream::log_details::{LogDetails, RowLocation};
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::position::Position;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_schema::row::change::{Change, Key, memory_bytes};
-use peer_schema::row::layout::RowError;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::job::{PreparedWait, Remedy};
+use peer_replication::stream::{
+    BinlogPosition, CopyRow, Item, LogDetails, Origin, Position, ReaderEvent, RowLocation, TransactionId, TransactionSet, TxnPart,
+};
+use peer_schema::row::{Change, Key, RowError, memory_bytes};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::error::{Error, Fix};
 use crate::error_fix::RESYNC;
@@ -119,7 +110,7 @@ impl Interleaver {
     }
 
     #[must_use]
-    pub fn on_server(mut self, flavor: Flavor) -> Self {
+    pub(crate) fn on_server(mut self, flavor: Flavor) -> Self {
         self.oracle.set_flavor(flavor);
         self
     }
@@ -128,14 +119,14 @@ impl Interleaver {
     /// Otherwise two jobs in opposite directions would replicate them back and forth forever (docs/algorithms/two-way.md). Such
     /// changes are still folded into open chunks.
     #[must_use]
-    pub fn with_loop_guard(mut self, server_uuid: Option<String>) -> Self {
+    pub(crate) fn with_loop_guard(mut self, server_uuid: Option<String>) -> Self {
         self.guarded_target = server_uuid;
         self
     }
 
     /// Lets the loop guard treat these servers as the target, because they belong to its site.
     #[must_use]
-    pub fn with_former_targets(self, former_targets: Vec<String>) -> Self {
+    pub(crate) fn with_former_targets(self, former_targets: Vec<String>) -> Self {
         Self { former_targets, ..self }
     }
 
@@ -153,19 +144,19 @@ impl Interleaver {
 
     /// Sets the transactions that the job's `reverse_job` had applied at the point where the stream begins.
     #[must_use]
-    pub fn with_acknowledged(mut self, acknowledged: Option<TransactionSet>) -> Self {
+    pub(crate) fn with_acknowledged(mut self, acknowledged: Option<TransactionSet>) -> Self {
         self.acknowledged = acknowledged.map(Arc::new);
         self
     }
 
     #[must_use]
-    pub fn with_position_hint(self, hint: BinlogPosition) -> Self {
+    pub(crate) fn with_position_hint(self, hint: BinlogPosition) -> Self {
         Self { hint, ..self }
     }
 
     /// Returns the stream's position. Before the first event, returns a hint instead, which may be empty or refer to another
     /// server.
-    pub fn probable_position(&self) -> &BinlogPosition {
+    pub(crate) fn probable_position(&self) -> &BinlogPosition {
         if self.position.file.is_empty() {
             &self.hint
         } else {
@@ -174,11 +165,11 @@ impl Interleaver {
     }
 
     /// Returns the value of `TxnPart::acknowledged` at this point in the stream.
-    pub fn acknowledged(&self) -> Option<&TransactionSet> {
+    pub(crate) fn acknowledged(&self) -> Option<&TransactionSet> {
         self.acknowledged.as_deref()
     }
 
-    pub fn copy_table_mut(&mut self, id: SchemaId) -> Option<&mut CopyTable> {
+    pub(crate) fn copy_table_mut(&mut self, id: SchemaId) -> Option<&mut CopyTable> {
         self.copy.table_mut(id)
     }
 
@@ -193,17 +184,17 @@ impl Interleaver {
     }
 
     /// Prepared transactions that were merged and wait for their XA COMMIT.
-    pub fn waiting(&self) -> TransactionSet {
+    pub(crate) fn waiting(&self) -> TransactionSet {
         self.waiting.iter().map(|waiting| waiting.gtid.clone()).collect()
     }
 
     /// Whether any prepared transaction is waiting for its XA COMMIT.
-    pub const fn has_waiting(&self) -> bool {
+    pub(crate) const fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// Returns a summary of the prepared transactions for status output; `None` if no transaction is waiting for its commit.
-    pub fn waiting_view(&self) -> Option<PreparedWait> {
+    pub(crate) fn waiting_view(&self) -> Option<PreparedWait> {
         self.waiting.first().map(|oldest| PreparedWait {
             transactions: self.waiting.len() as u64,
             xid: oldest.xid.clone(),
@@ -216,7 +207,7 @@ impl Interleaver {
         &self.position
     }
 
-    pub fn close_idle_session(&mut self) {
+    pub(crate) fn close_idle_session(&mut self) {
         self.oracle.close_idle();
     }
 
@@ -395,7 +386,7 @@ impl Interleaver {
 
     /// Returns the changes of the last event that came from the target, while a copy is unfinished. A resynchronization must apply
     /// them to the rows that it holds.
-    pub fn take_looped_back(&mut self) -> Option<TxnPart> {
+    pub(crate) fn take_looped_back(&mut self) -> Option<TxnPart> {
         self.looped_back.take()
     }
 

@@ -5,21 +5,29 @@
 //!                   chunk_tasks ─┘
 //! ```
 
-pub mod change_reader;
-pub mod chunk_tasks;
-pub mod ddl_item;
-pub mod ddl_resolution;
-pub mod image_minimizer;
+mod change_reader;
+mod chunk_tasks;
+mod ddl_item;
+mod ddl_resolution;
+mod image_minimizer;
 pub mod interleave_stage;
-pub mod interleaver;
-pub mod prepared_start;
+mod interleaver;
+mod prepared_start;
 pub mod prerequisites;
-pub mod projector;
-pub mod pump;
+mod projector;
+pub(crate) mod pump;
 pub mod relay;
-pub mod scope_lookup;
-pub mod shared_source;
-pub mod source_flow;
-pub mod source_start;
+mod scope_lookup;
+mod shared_source;
+mod source_flow;
+mod source_start;
 mod source_watch;
-pub mod xa_spill;
+mod xa_spill;
+
+pub use chunk_tasks::ChunkTasks;
+pub use image_minimizer::ImageMinimizer;
+pub use interleaver::Interleaver;
+pub use projector::Projector;
+pub use scope_lookup::{AwaitedBacklog, ScopeLookup};
+pub use shared_source::{DUMP_HEARTBEAT, SharedSources};
+pub use source_flow::MysqlSource;

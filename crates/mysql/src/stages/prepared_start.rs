@@ -8,8 +8,7 @@
 
 use std::time::Duration;
 
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{BinlogPosition, TransactionSet};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -21,7 +20,7 @@ use crate::suggested_sql::end_prepared;
 
 /// How long to wait for prepared transactions to end. Applications are assumed to keep a transaction prepared for only
 /// milliseconds.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks. An XA PREPARE enters the executed set slightly before XA RECOVER shows it. The interval must be
 /// longer than that delay, which is one disk write.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// `Waiting` if a transaction neither ends nor is found in the binlog; or the transactions cannot be listed.
-pub async fn await_prepared(session: &mut Session) -> Result<(Option<BinlogPosition>, TransactionSet), Error> {
+pub(crate) async fn await_prepared(session: &mut Session) -> Result<(Option<BinlogPosition>, TransactionSet), Error> {
     if session.ignores_binlog() {
         return Ok((None, TransactionSet::default()));
     }
@@ -58,7 +57,7 @@ pub async fn await_prepared(session: &mut Session) -> Result<(Option<BinlogPosit
 ///
 /// # Errors
 /// Same as `await_prepared`.
-pub async fn await_none(session: &mut Session) -> Result<TransactionSet, Error> {
+pub(crate) async fn await_none(session: &mut Session) -> Result<TransactionSet, Error> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut open = open(session).await?;
     while !open.is_empty() {
@@ -76,7 +75,7 @@ pub async fn await_none(session: &mut Session) -> Result<TransactionSet, Error> 
 ///
 /// # Errors
 /// They cannot be listed.
-pub async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
+pub(crate) async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
     if is_xa_used(session).await? {
         sleep(CHECK_INTERVAL).await;
     }
@@ -109,7 +108,7 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
 ///
 /// # Errors
 /// `Waiting` if the binlog no longer contains them.
-pub async fn find_gtids(session: &mut Session, open: &[Xid]) -> Result<TransactionSet, Error> {
+pub(crate) async fn find_gtids(session: &mut Session, open: &[Xid]) -> Result<TransactionSet, Error> {
     if let Some(found) = prepared_search::find(session, open).await? {
         return Ok(found);
     }

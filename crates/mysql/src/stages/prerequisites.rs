@@ -6,10 +6,9 @@
 use peer_flow::error::{FlowError, refuse};
 use peer_replication::check::finding::Severity;
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::check::table_plan::{TablePlan, TablesPlan};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::fault::Faults;
-use peer_replication::job::spec::{JobSpec, Task};
+use peer_replication::check::{TablePlan, TablesPlan};
+use peer_replication::diagnostic::{Disposition, Faults};
+use peer_replication::job::{JobSpec, Task};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
@@ -76,7 +75,7 @@ async fn require_source(session: &mut Session, spec: &JobSpec) -> Result<(), Flo
 }
 
 /// Like `require_source`, for a task that goes on to read the definitions of the tables, which shows whether they are suitable.
-pub async fn require_source_server(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
+pub(crate) async fn require_source_server(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
     match refuse(&preflight::precheck_source_server(session, spec).await?, Severity::Fail) {
         Ok(()) => Ok(()),
         Err(error) => Err(with_all_faults(error, session, spec).await),
@@ -84,7 +83,7 @@ pub async fn require_source_server(session: &mut Session, spec: &JobSpec) -> Res
 }
 
 /// Replaces the first error of a new job with all faults of its source, if the checks find any.
-pub async fn with_all_faults(error: FlowError, session: &mut Session, spec: &JobSpec) -> FlowError {
+pub(crate) async fn with_all_faults(error: FlowError, session: &mut Session, spec: &JobSpec) -> FlowError {
     if error.disposition() != Disposition::Fatal && !error.code().is_fixable_on_server() {
         return error;
     }

@@ -8,15 +8,12 @@
 use std::collections::HashMap;
 
 use peer_flow::error::FlowError;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::Fault;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::scope::projection::{Projection, ProjectionError};
-use peer_replication::stream::item::{Chunk, Item, TxnPart};
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::{Row, RowError};
-use peer_schema::table::recomputation::is_computable;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::scope::{Projection, ProjectionError};
+use peer_replication::stream::{Chunk, Item, TransactionId, TxnPart};
+use peer_schema::row::{Change, Row, RowError};
+use peer_schema::table::{SchemaId, TableSchema, is_computable};
 
 use crate::error::Error;
 use crate::error_fix::RESYNC;
@@ -83,7 +80,7 @@ impl Projector {
         })
     }
 
-    pub fn close_idle_session(&mut self) {
+    pub(crate) fn close_idle_session(&mut self) {
         self.oracle.close_idle();
     }
 
@@ -91,7 +88,7 @@ impl Projector {
     ///
     /// # Errors
     /// A row does not match its table's definition, or a query to the source failed.
-    pub async fn project(&mut self, mut item: Item) -> Result<Item, FlowError> {
+    pub(crate) async fn project(&mut self, mut item: Item) -> Result<Item, FlowError> {
         for (id, (table, wanted)) in &self.computed {
             let rows = match &mut item {
                 Item::Txn(part) => {

@@ -5,13 +5,12 @@
 
 use futures_util::FutureExt;
 use peer_flow::byte_channel::ByteSender;
-use peer_flow::disk::spill::SpillFolder;
+use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
-use peer_flow::source::series::ReaderSeries;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_schema::row::change::memory_bytes;
-use peer_schema::table::schema::SchemaId;
+use peer_flow::source::ReaderSeries;
+use peer_replication::stream::{ReaderEvent, TransactionId};
+use peer_schema::row::memory_bytes;
+use peer_schema::table::SchemaId;
 
 use crate::stages::change_reader::ChangeReader;
 use crate::stages::xa_spill::{Replay, XaSpill};
@@ -23,7 +22,7 @@ const EVENT_BYTES_PER_BATCH: u64 = 256 << 10;
 const EVENT_BYTES: u64 = 64;
 
 /// Moves events from a reader to the interleave stage.
-pub struct Pump {
+pub(crate) struct Pump {
     series: ReaderSeries,
     spill: XaSpill,
     out: ByteSender<Vec<ReaderEvent>>,
@@ -35,7 +34,7 @@ pub struct Pump {
 }
 
 impl Pump {
-    pub fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
+    pub(crate) fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
         Self {
             series,
             spill: XaSpill::new(spill),
@@ -51,7 +50,7 @@ impl Pump {
     ///
     /// # Errors
     /// The interleave stage has ended, or the reader failed. If the reader failed, all earlier events have been forwarded.
-    pub async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
+    pub(crate) async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
         loop {
             let mut next = Some(reader.next().await);
             while let Some(event) = next {
@@ -75,7 +74,7 @@ impl Pump {
         }
     }
 
-    pub fn into_sender(self) -> ByteSender<Vec<ReaderEvent>> {
+    pub(crate) fn into_sender(self) -> ByteSender<Vec<ReaderEvent>> {
         self.out
     }
 

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use peer_flow::disk::relay_log::{FRAME_BYTES, RelayLog, RelaySegment, SegmentFile};
+use peer_flow::disk::{FRAME_BYTES, RelayLog, RelaySegment, SegmentFile};
 use peer_flow::error::FlowError;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
@@ -51,7 +51,7 @@ pub fn coverage(log: &RelayLog, server_uuid: &str, applied: &TransactionSet) -> 
 }
 
 /// Checks that the source's history still matches the transactions that the relay log recorded after `applied`.
-pub async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &TransactionSet) -> Result<(), Error> {
+pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &TransactionSet) -> Result<(), Error> {
     let is_needed =
         |segment: &RelaySegment| segment.server_uuid == history.extent.server_uuid && !segment.gtids.is_subset_of(applied);
     match block_in_place(|| log.segments()).into_iter().rfind(is_needed) {
@@ -166,7 +166,7 @@ async fn write_segment(
 }
 
 /// Returns the events after `from` that the source has purged. The background task ends when the receiver is dropped.
-pub fn replay(log: RelayLog, database: DatabaseSpec, from: TransactionSet) -> ReplayedEvents {
+pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, from: TransactionSet) -> ReplayedEvents {
     let (out, events) = mpsc::channel(EVENTS_AHEAD);
     tokio::spawn(async move {
         tokio::select! {

@@ -9,20 +9,15 @@ use std::slice;
 use std::time::Duration;
 
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
-use peer_replication::job::spec::JobSpec;
-use peer_replication::scope::job_scope::{JobScope, ScopeEffect};
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::scope::table_map::with_map;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::position::Position;
-use peer_replication::stream::schema_change::Replacement;
-use peer_replication::stream::scope_change::{AffectedTables, ScopeChange};
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::job::JobSpec;
+use peer_replication::scope::{JobScope, ScopeEffect, TableSelector, with_map};
+use peer_replication::stream::{
+    AffectedTables, BinlogPosition, Position, PositionForm, Replacement, ScopeChange, TransactionSet,
+};
 use peer_schema::definition::compare::is_unchanged;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -57,7 +52,7 @@ pub struct AwaitedBacklog {
 
 impl AwaitedBacklog {
     /// `prepared` returns the processed transactions that wait for their XA COMMIT.
-    pub fn is_passed(&self, processed: &TransactionSet, prepared: impl FnOnce() -> TransactionSet) -> bool {
+    pub(crate) fn is_passed(&self, processed: &TransactionSet, prepared: impl FnOnce() -> TransactionSet) -> bool {
         self.transactions.is_subset_of(processed)
             && (!self.includes_commits || self.transactions.subtract(&prepared()) == self.transactions)
     }
@@ -118,7 +113,7 @@ impl ScopeLookup {
 
     /// Returns whether the lookup has expired. `finish` would be slow for an old lookup, because it reads the binlog written since
     /// then.
-    pub fn is_expired(&self) -> bool {
+    pub(crate) fn is_expired(&self) -> bool {
         self.made_at.elapsed() > AGE_MAX
     }
 
@@ -127,7 +122,7 @@ impl ScopeLookup {
     ///
     /// # Errors
     /// The source cannot be queried.
-    pub async fn awaited_backlog(&mut self) -> Result<AwaitedBacklog, Error> {
+    pub(crate) async fn awaited_backlog(&mut self) -> Result<AwaitedBacklog, Error> {
         let scope = self.spec.scope();
         let ends_masks = self.before.ends_former_masks(&scope);
         let ends_backlog = self.before.ends_backlog(&scope);

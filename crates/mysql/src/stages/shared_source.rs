@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use peer_flow::source::channels::SourceHeartbeat;
+use peer_flow::source::SourceHeartbeat;
 use peer_flow::timer::aligned_ticker;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, Incarnation, JobId, JobName};
+use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::SourceSpec;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -71,7 +71,7 @@ impl SharedSources {
 
     /// Waits until a job may start on this server, so that the jobs of a restarted peer do not use up the server's connections.
     /// Drop the result when the job has started.
-    pub async fn start_turn(&self, server: &DatabaseSpec) -> AbortOnDropHandle<()> {
+    pub(crate) async fn start_turn(&self, server: &DatabaseSpec) -> AbortOnDropHandle<()> {
         let turns = self
             .starts
             .get_or_create(address(server), |_| true, || Semaphore::new(STARTS_MAX));
@@ -83,7 +83,7 @@ impl SharedSources {
     }
 
     /// Returns the source to which `session` is connected. `database` is the login of that session.
-    pub fn join(&self, database: &DatabaseSpec, session: &Session, form: PositionForm) -> Arc<SharedSource> {
+    pub(crate) fn join(&self, database: &DatabaseSpec, session: &Session, form: PositionForm) -> Arc<SharedSource> {
         let server_uuid = session.server_uuid().to_owned();
         let key = (database.clone(), server_uuid.clone(), form);
         self.sources.get_or_create(key, SharedSource::is_running, || {
@@ -111,7 +111,7 @@ impl SharedSources {
 
 /// The result of one poll of a server.
 #[derive(Clone, Debug)]
-pub struct SourcePoll {
+pub(crate) struct SourcePoll {
     pub began_at: Instant,
     pub heartbeat: SourceHeartbeat,
     /// Read in every fifth poll.
@@ -120,7 +120,7 @@ pub struct SourcePoll {
 
 type PollResult = Option<Result<Arc<SourcePoll>, Error>>;
 
-pub struct SharedSource {
+pub(crate) struct SharedSource {
     dumps: Arc<Dumps>,
     polls: watch::Receiver<PollResult>,
     has_loop_guard: Arc<AtomicBool>,
@@ -152,12 +152,12 @@ impl SharedSource {
         self.polls.has_changed().is_ok() && !matches!(*self.polls.borrow(), Some(Err(_)))
     }
 
-    pub fn dumps(&self) -> &Arc<Dumps> {
+    pub(crate) fn dumps(&self) -> &Arc<Dumps> {
         &self.dumps
     }
 
     /// Makes the polls include the settings that only a job with a loop guard depends on. They need an additional privilege.
-    pub fn cover_loop_guard(&self) {
+    pub(crate) fn cover_loop_guard(&self) {
         self.has_loop_guard.store(true, Ordering::Relaxed);
     }
 
@@ -165,7 +165,7 @@ impl SharedSource {
     ///
     /// # Errors
     /// The server does not answer, or its address leads to another server. No job may continue on this source's dumps.
-    pub async fn poll_after(&self, time: Instant) -> Result<Arc<SourcePoll>, Error> {
+    pub(crate) async fn poll_after(&self, time: Instant) -> Result<Arc<SourcePoll>, Error> {
         let mut polls = self.polls.clone();
         let is_new = |result: &PollResult| match result {
             Some(Ok(poll)) => poll.began_at > time,
@@ -177,7 +177,7 @@ impl SharedSource {
     }
 
     /// Waits until `poll_after` fails.
-    pub async fn failed(&self) -> Error {
+    pub(crate) async fn failed(&self) -> Error {
         loop {
             if let Err(error) = self.poll_after(Instant::now()).await {
                 return error;

@@ -7,26 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_flow::disk::relay_log::RelayLog;
+use peer_flow::disk::RelayLog;
 use peer_flow::error::FlowError;
-use peer_replication::check::circular;
 use peer_replication::check::finding::Severity;
-use peer_replication::check::guard_context::GuardContext;
 use peer_replication::check::overlap::JobTableInfo;
+use peer_replication::check::{GuardContext, circular};
 use peer_replication::job::skip::SKIPS_MAX;
-use peer_replication::job::spec::{JobSpec, StartPoint};
-use peer_replication::job::status::DefinitionProgress;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::catalog::Catalog;
-use peer_replication::stream::item::{CopyPlan, Item, TxnPart};
-use peer_replication::stream::position::Position;
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::progress_edit::Resumption;
-use peer_replication::stream::schema_change::Replacement;
-use peer_replication::stream::scope_change::{NewPosition, ScopeChange};
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::job::{DefinitionProgress, JobSpec, StartPoint};
+use peer_replication::stream::{
+    BinlogPosition, Catalog, CopyPlan, CopyRow, Item, NewPosition, Position, PositionForm, Progress, Replacement, Resumption,
+    ScopeChange, TransactionSet, TxnPart,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -56,7 +49,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where to begin, and the items to send first.
 #[derive(Debug)]
-pub struct Start {
+pub(crate) struct Start {
     pub flavor: Flavor,
     pub source_uuid: String,
     /// All tables; `SchemaId` n is element n.
@@ -84,7 +77,7 @@ pub struct Start {
 
 impl Start {
     /// Moves the start to the position after a schema change. Returns the tables that have a new name or a new definition.
-    pub fn resume(&mut self, resumption: Resumption) -> Vec<TableSchema> {
+    pub(crate) fn resume(&mut self, resumption: Resumption) -> Vec<TableSchema> {
         let changed = resumption.tables.changed().map(|(_, table)| table.clone()).collect();
         resumption.tables.apply(Arc::make_mut(&mut self.tables));
         (self.position, self.copy, self.catalog) = (resumption.executed, resumption.copy, resumption.catalog);
@@ -96,7 +89,7 @@ impl Start {
 
 /// How to read the source's history, and where else to look for transactions that the server lacks.
 #[derive(Debug)]
-pub struct SourceHistory {
+pub(crate) struct SourceHistory {
     /// Whether the job may fail over to another server.
     pub may_fail_over: bool,
     /// This peer's relay log; `None` if the job has none.
@@ -126,7 +119,7 @@ impl SourceHistory {
 ///
 /// # Errors
 /// The server lacks transactions, tables or binlogs the job needs, or cannot be reached.
-pub async fn prepare(
+pub(crate) async fn prepare(
     session: &mut Session,
     spec: &JobSpec,
     mut progress: Progress,
@@ -157,7 +150,7 @@ pub async fn prepare(
 ///
 /// # Errors
 /// Same as `prepare`.
-pub async fn restart(
+pub(crate) async fn restart(
     session: &mut Session,
     spec: &JobSpec,
     known: &[TableName],
@@ -194,7 +187,7 @@ pub async fn restart(
 ///
 /// # Errors
 /// There is such a job, or the server cannot be asked.
-pub async fn check_circular(
+pub(crate) async fn check_circular(
     session: &mut Session,
     spec: &JobSpec,
     tables: &[TableSchema],
@@ -432,7 +425,7 @@ fn table_items(tables: &[TableSchema]) -> Vec<Item> {
 }
 
 /// Converts an index in the table list to a `SchemaId`.
-pub fn schema_id(at: usize) -> SchemaId {
+pub(crate) fn schema_id(at: usize) -> SchemaId {
     SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"))
 }
 
@@ -551,7 +544,7 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

@@ -5,10 +5,10 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use peer_flow::source::channels::SourceHeartbeat;
+use peer_flow::source::SourceHeartbeat;
 use peer_replication::job::database::address;
-use peer_replication::job::spec::{JobSpec, Task};
-use peer_replication::stream::transaction_set::PositionForm;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::stream::PositionForm;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

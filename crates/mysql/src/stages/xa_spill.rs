@@ -6,13 +6,12 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use peer_flow::disk::spill::SpillFolder;
+use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
-use peer_replication::job::spec::Compression;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_replication::wire::batch::{BatchEncoder, decode_batch, encode_batch};
-use peer_schema::row::change::Change;
+use peer_replication::job::Compression;
+use peer_replication::stream::{Item, TransactionId, TxnPart};
+use peer_replication::wire::{BatchEncoder, decode_batch, encode_batch};
+use peer_schema::row::Change;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
@@ -24,7 +23,7 @@ const BLOCK_BYTES: u64 = 1 << 20;
 /// of the peer share (a guess).
 const DISK_BYTES_MAX: u64 = 64 << 30;
 
-pub struct XaSpill {
+pub(crate) struct XaSpill {
     folder: SpillFolder,
     held: HashMap<TransactionId, HeldRows>,
     memory_bytes: u64,
@@ -43,7 +42,7 @@ struct HeldRows {
 }
 
 impl XaSpill {
-    pub fn new(folder: SpillFolder) -> Self {
+    pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             folder,
             held: HashMap::new(),
@@ -55,7 +54,7 @@ impl XaSpill {
     }
 
     /// Stores the next changes of transaction `gtid`.
-    pub async fn put(&mut self, gtid: &TransactionId, changes: Vec<Change>) -> Result<(), FlowError> {
+    pub(crate) async fn put(&mut self, gtid: &TransactionId, changes: Vec<Change>) -> Result<(), FlowError> {
         let bytes = changes.iter().map(weight).sum::<u64>();
         let held = self.held.entry(gtid.clone()).or_default();
         held.memory.push_back(changes);
@@ -69,7 +68,7 @@ impl XaSpill {
 
     /// Called when a transaction is prepared. If memory is over the limit, moves its rows to disk, because it may stay prepared
     /// for a long time.
-    pub async fn prepared(&mut self, gtid: &TransactionId) -> Result<(), FlowError> {
+    pub(crate) async fn prepared(&mut self, gtid: &TransactionId) -> Result<(), FlowError> {
         if self.memory_bytes > MEMORY_BYTES {
             self.write(gtid).await?;
         }
@@ -77,7 +76,7 @@ impl XaSpill {
     }
 
     /// Discards the rows of a transaction that ended without releasing them, for example with XA ROLLBACK.
-    pub fn forget(&mut self, gtid: &TransactionId) {
+    pub(crate) fn forget(&mut self, gtid: &TransactionId) {
         if let Some(held) = self.held.remove(gtid) {
             self.memory_bytes -= held.memory_bytes;
             self.disk_bytes -= held.file_bytes;
@@ -85,7 +84,7 @@ impl XaSpill {
     }
 
     /// Removes a transaction and returns a reader for its rows.
-    pub async fn take(&mut self, gtid: &TransactionId) -> Result<Replay, FlowError> {
+    pub(crate) async fn take(&mut self, gtid: &TransactionId) -> Result<Replay, FlowError> {
         let Some(mut held) = self.held.remove(gtid) else {
             return Ok(Replay::default());
         };
@@ -145,7 +144,7 @@ impl XaSpill {
 
 /// Rows that are being read back.
 #[derive(Debug, Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     file: Option<(File, SpillFolder)>,
     /// Unread bytes in the file.
     left: u64,
@@ -154,7 +153,7 @@ pub struct Replay {
 
 impl Replay {
     /// Returns the next rows in their original order; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Vec<Change>>, FlowError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Change>>, FlowError> {
         match &mut self.file {
             Some((file, folder)) if self.left > 0 => {
                 let (block, bytes) = read_block(file, self.left)
@@ -193,10 +192,10 @@ fn weight(change: &Change) -> u64 {
 mod tests {
     use std::sync::LazyLock;
 
-    use peer_replication::diagnostic::error_code::ErrorCode;
-    use peer_replication::stream::transaction_set::SourceId;
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::schema::SchemaId;
+    use peer_replication::diagnostic::ErrorCode;
+    use peer_replication::stream::SourceId;
+    use peer_schema::row::Row;
+    use peer_schema::table::SchemaId;
 
     use super::*;
 

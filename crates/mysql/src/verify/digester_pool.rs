@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use peer_replication::ddl::mask_guard;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::verify::outline::TableOutline;
-use peer_replication::verify::request::{RowsRequest, RowsResponse, TableSummary};
-use peer_schema::table::schema::TableSchema;
+use peer_replication::verify::{RowsRequest, RowsResponse, TableSummary};
+use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::credentials;
@@ -52,7 +52,7 @@ struct IdleReader {
 
 /// A connection that digests rows of one table.
 #[derive(Debug)]
-pub struct PooledDigester {
+pub(crate) struct PooledDigester {
     spec: DatabaseSpec,
     digester: RowDigester,
 }
@@ -68,7 +68,7 @@ impl PooledDigester {
         })
     }
 
-    pub fn digester(&mut self) -> &mut RowDigester {
+    pub(crate) fn digester(&mut self) -> &mut RowDigester {
         &mut self.digester
     }
 }
@@ -101,7 +101,7 @@ impl DigesterPool {
     ///
     /// # Errors
     /// Same as [`RowDigester::answer`].
-    pub async fn summarize(&self, spec: &DatabaseSpec, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
+    pub(crate) async fn summarize(&self, spec: &DatabaseSpec, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
         let Some(first) = tables.first() else { return Ok(Vec::new()) };
         let mut lent = self.acquire(spec, first).await?;
         let mut digests = Vec::new();
@@ -128,7 +128,7 @@ impl DigesterPool {
     ///
     /// # Errors
     /// The database cannot be reached.
-    pub async fn acquire(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<PooledDigester, Error> {
+    pub(crate) async fn acquire(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<PooledDigester, Error> {
         let mut idle = self.take(spec);
         if let Some(known) = &mut idle
             && known.since.elapsed() > IDLE_CERTAIN
@@ -146,7 +146,7 @@ impl DigesterPool {
 
     /// Returns a connection to the pool, or closes it if the pool is full. Do not call this after an error, because a reply may
     /// still be pending.
-    pub fn release(&self, lent: PooledDigester) {
+    pub(crate) fn release(&self, lent: PooledDigester) {
         let mut idle = self.0.lock();
         if idle.all.iter().filter(|known| known.spec == lent.spec).count() >= IDLE_READERS_MAX {
             return;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::source::chunks::chunk_reader::ChunkReader;

@@ -2,8 +2,10 @@
 //! `peer_replication::verify`.
 
 pub mod comparison;
-pub mod digester_pool;
-pub mod limits;
+mod digester_pool;
+mod limits;
 mod projected_rows;
-pub mod row_digest;
-pub mod row_repair;
+mod row_digest;
+mod row_repair;
+
+pub use digester_pool::DigesterPool;

@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 
 use mysql_async::Value;
-use peer_replication::resync::row_hasher::RowHasher;
-use peer_replication::scope::projection::Projection;
-use peer_replication::verify::request::{ROWS_MAX, RowDigest, RowsDigest};
-use peer_schema::row::change::Key;
+use peer_replication::resync::RowHasher;
+use peer_replication::scope::Projection;
+use peer_replication::verify::{ROWS_MAX, RowDigest, RowsDigest};
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::{Row, RowError};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::row::{Key, Row, RowError};
+use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;

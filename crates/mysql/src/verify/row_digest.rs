@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use itertools::Itertools;
-use peer_replication::scope::masking::MaskKeys;
-use peer_replication::scope::projection::Projection;
+use peer_replication::scope::{MaskKeys, Projection};
 use peer_replication::verify::outline::TableOutline;
-use peer_replication::verify::request::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout};
+use peer_replication::verify::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::row::{Key, Row};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 use tokio::time::{Instant, sleep};
 
 use crate::canonical::{encode_key, select_expression, select_written};
@@ -32,7 +30,7 @@ use crate::verify::projected_rows::ProjectedRows;
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
 
 #[derive(Debug)]
-pub struct RowDigester {
+pub(crate) struct RowDigester {
     reader: ChunkReader,
     table: Arc<TableSchema>,
     projection: Option<Projection>,
@@ -47,7 +45,7 @@ impl RowDigester {
     ///
     /// # Errors
     /// The mapping does not fit the table, or `keys` are not those of its masks.
-    pub fn new(mut reader: ChunkReader, table: TableSchema, keys: &MaskKeys) -> Result<Self, Error> {
+    pub(crate) fn new(mut reader: ChunkReader, table: TableSchema, keys: &MaskKeys) -> Result<Self, Error> {
         let flavor = reader.session().flavor();
         keys.require_same(&table).map_err(Error::refused)?;
         let is_transformed = !table.on_target().roles.is_empty();
@@ -80,7 +78,7 @@ impl RowDigester {
     ///
     /// # Errors
     /// The connection failed, or the table is gone or has changed.
-    pub async fn answer(&mut self, question: &RowsRequest) -> Result<RowsResponse, Error> {
+    pub(crate) async fn answer(&mut self, question: &RowsRequest) -> Result<RowsResponse, Error> {
         let mut answer = RowsResponse::default();
         match question {
             RowsRequest::Ranges {
@@ -184,7 +182,7 @@ impl RowDigester {
     ///
     /// # Errors
     /// Same as `answer`.
-    pub async fn range(&mut self, low: Option<&Key>, high: Option<&Key>) -> Result<RowsDigest, Error> {
+    pub(crate) async fn range(&mut self, low: Option<&Key>, high: Option<&Key>) -> Result<RowsDigest, Error> {
         let range = key_range_of(&self.table, low, high)?;
         let Some(digest) = &self.digest else {
             return self.projected(&range)?.digest().await;

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::RowCheck;
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::apply::soft_delete::mark_deleted;
-use peer_replication::verify::report::ColumnDifference;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::apply::{GroupTable, RowCheck, mark_deleted};
+use peer_replication::verify::ColumnDifference;
+use peer_schema::row::{Change, Row};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -17,23 +14,23 @@ use crate::sink::rows::statement::TableSql;
 use crate::unix_us;
 
 /// The current and the expected version of a target row. `None` means that the row is absent.
-pub type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
+pub(crate) type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
 
 #[derive(Clone, Debug)]
-pub struct RepairSql(TableSql);
+pub(crate) struct RepairSql(TableSql);
 
 impl RepairSql {
     /// `table` is the table as the target has it.
-    pub fn new(table: TableSchema, flavor: Flavor) -> Self {
+    pub(crate) fn new(table: TableSchema, flavor: Flavor) -> Self {
         Self(TableSql::new(Arc::new(GroupTable::new(table))).on_server(flavor))
     }
 
-    /// Returns the SQL with which an operator can repair one row, after running `peer_replication::verify::report::REPAIR_SESSION`. The
+    /// Returns the SQL with which an operator can repair one row, after running `peer_replication::verify::REPAIR_SESSION`. The
     /// result is empty if there is nothing to do.
     ///
     /// # Errors
     /// A row does not match the table's definition.
-    pub fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
+    pub(crate) fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
         let table = SchemaId(0);
         let mut change = match (before.cloned(), after.cloned()) {
             (None, None) => return Ok(String::new()),
@@ -59,7 +56,7 @@ impl RepairSql {
         })
     }
 
-    pub fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
+    pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
         match (source, target) {
             (Some(source), Some(target)) => row_display::differences(self.0.table(), source, target),
             _ => Vec::new(),

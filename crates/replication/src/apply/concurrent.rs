@@ -6,10 +6,9 @@
 
 use std::cmp::Ordering;
 
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::key::{compare_values, is_locally_ordered, key_of};
-use peer_schema::row::layout::{Row, RowError};
-use peer_schema::table::schema::{Column, SchemaId};
+use peer_schema::row::{Change, Key, Row, RowError};
+use peer_schema::table::{Column, SchemaId};
 
 use crate::apply::conflict::OnConflict;
 use crate::apply::group_tables::GroupTable;
@@ -166,7 +165,7 @@ fn compare_column(table: &GroupTable, name: &str, left: &Row, right: &Row) -> Op
 #[cfg(test)]
 mod tests {
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::schema::{ColumnKind, TableSchema};
+    use peer_schema::table::{ColumnKind, TableSchema};
     use proptest::prelude::*;
 
     use super::*;

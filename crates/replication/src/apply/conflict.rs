@@ -36,7 +36,7 @@ choice! {
 impl OnConflict {
     /// Returns the policy that the reverse job needs in order to keep the same rows.
     #[must_use]
-    pub fn mirrored(self) -> Self {
+    pub(crate) fn mirrored(self) -> Self {
         match self {
             Self::SourceWins => Self::TargetWins,
             Self::TargetWins => Self::SourceWins,

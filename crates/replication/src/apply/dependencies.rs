@@ -6,9 +6,8 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use peer_schema::row::change::Change;
 use peer_schema::row::key::KeyOrder;
-use peer_schema::row::layout::{Row, RowError};
+use peer_schema::row::{Change, Row, RowError};
 use peer_schema::sql::name::TableName;
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
@@ -141,7 +140,7 @@ fn split<'a>(
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::schema::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema};
 
     use super::*;
 

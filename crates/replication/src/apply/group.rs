@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use peer_schema::row::change::Change;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::row::Change;
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::apply::group_tables::GroupTables;
 use crate::apply::net_effect::{FoldError, NetEffect, TableEffect};

@@ -4,10 +4,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use peer_schema::row::auto_increment::counter_column;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::{Row, RowError, RowLayout};
+use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 /// A table's definition and row layout, as groups need them. Shared and immutable.
 #[derive(Debug)]
@@ -123,12 +122,12 @@ impl GroupTables {
     }
 
     /// Sets the tables whose partial images are folded from now on.
-    pub fn set_folded(&mut self, folded: &[SchemaId]) {
+    pub(crate) fn set_folded(&mut self, folded: &[SchemaId]) {
         self.folded = folded.iter().copied().collect();
     }
 
     /// Whether partial images of this table are folded.
-    pub fn is_folded(&self, id: SchemaId) -> bool {
+    pub(crate) fn is_folded(&self, id: SchemaId) -> bool {
         self.folded.contains(&id)
     }
 

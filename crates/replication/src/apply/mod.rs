@@ -1,14 +1,28 @@
 //! Turns source transactions into target transactions: grouping, net effects, dependencies between groups, and conflicts.
 
-pub mod bisector;
-pub mod commit_sizes;
-pub mod concurrency;
+mod bisector;
+pub(crate) mod commit_sizes;
+mod concurrency;
 pub mod concurrent;
-pub mod conflict;
+pub(crate) mod conflict;
 pub mod dependencies;
-pub mod group;
-pub mod group_tables;
-pub mod net_effect;
-pub mod row_by_row;
-pub mod soft_delete;
-pub mod writer_limit;
+pub(crate) mod group;
+pub(crate) mod group_tables;
+pub(crate) mod net_effect;
+pub(crate) mod row_by_row;
+mod soft_delete;
+pub(crate) mod writer_limit;
+
+pub use bisector::Bisector;
+pub use commit_sizes::{CommitSizes, RecentCommits, Sizes};
+pub use concurrency::{Completion, Concurrency};
+pub use conflict::{
+    CONFLICTS_KEPT, Conflict, ConflictKind, ConflictList, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck, RowDisplay,
+    SourceChange, TargetInspection,
+};
+pub use group::{Group, GroupLimits, Grouper};
+pub use group_tables::{GroupTable, GroupTables};
+pub use net_effect::{FoldError, NetEffect, TableEffect};
+pub use row_by_row::{Reason, RowByRow, RowByRowLog};
+pub use soft_delete::mark_deleted;
+pub use writer_limit::{ConnectionRefusals, WriterLimit};

@@ -15,13 +15,11 @@
 use std::collections::HashMap;
 
 use peer_schema::row::auto_increment::counter_value;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::key::{KeyOrder, compare, key_of};
-use peer_schema::row::layout::{Row, RowError};
+use peer_schema::row::{Change, Key, Row, RowError};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::SchemaId;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnRole, SchemaId};
 use thiserror::Error;
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
@@ -78,7 +76,7 @@ impl TableEffect {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rows() == 0 && self.in_order.is_empty() && self.passing.is_none()
     }
 
@@ -399,7 +397,7 @@ pub mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::schema::TableSchema;
+    use peer_schema::table::TableSchema;
     use proptest::prelude::*;
 
     use super::*;
@@ -423,7 +421,7 @@ pub mod tests {
         folded.unwrap_or_else(|| TableEffect::new(SchemaId(0)))
     }
 
-    pub fn insert(id: i32, value: i32) -> Change {
+    pub(crate) fn insert(id: i32, value: i32) -> Change {
         Change::Insert {
             table: SchemaId(0),
             after: row(id, value),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_schema::row::change::Change;
+use peer_schema::row::Change;
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 
@@ -123,7 +123,7 @@ fn reason_of(change: &Change, first: &Change, table: &GroupTable) -> Option<Reas
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
     use peer_schema::row::image::PartialRow;
-    use peer_schema::table::schema::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema};
 
     use super::*;
     use crate::apply::group::{GroupLimits, Grouper};

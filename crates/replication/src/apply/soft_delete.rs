@@ -1,9 +1,8 @@
 //! Turns a delete into the update that marks its row as deleted (docs/algorithms/transforms.md#soft-deletes).
 
-use peer_schema::row::change::Change;
 use peer_schema::row::image::{PartialRow, bitmap};
-use peer_schema::row::layout::{Row, RowError};
-use peer_schema::table::transform::{ColumnRole, timestamp_bytes};
+use peer_schema::row::{Change, Row, RowError};
+use peer_schema::table::{ColumnRole, timestamp_bytes};
 
 use crate::apply::group_tables::GroupTable;
 

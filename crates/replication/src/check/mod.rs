@@ -1,11 +1,24 @@
 //! The checks before a job runs (`peer check`, `peer plan`, `peer grants`): its tables, its privileges, and conflicting jobs.
 
 pub mod circular;
-pub mod connections;
+mod connections;
 pub mod finding;
-pub mod grants;
-pub mod guard_context;
-pub mod log_coverage;
+pub(crate) mod grants;
+mod guard_context;
+mod log_coverage;
 pub mod overlap;
-pub mod report;
-pub mod table_plan;
+mod report;
+mod table_plan;
+
+pub use connections::{ConnectionBudget, Shortage};
+pub use grants::{
+    AccountGrants, BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, GrantRequirement, GrantScope, GrantStatement, JobGrants,
+    NARROW_PATTERN_FIX, ROW_PRIVILEGES, literal_prefix, pattern_scopes, schema_pattern,
+};
+pub use guard_context::GuardContext;
+pub use log_coverage::{LogSettings, SchemaFilter};
+pub use report::{
+    CheckLine, CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, ServerFacts,
+    Side, SourceFacts, TableFacts,
+};
+pub use table_plan::{ColumnPlan, TablePlan, TablesPlan};

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use itertools::Itertools;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::check::finding::{Check, Finding, Severity};
@@ -41,7 +41,7 @@ pub struct JobTableInfo {
 }
 
 impl JobTableInfo {
-    pub fn new(chosen: &SelectedTable, key: Option<Vec<String>>) -> Self {
+    pub(crate) fn new(chosen: &SelectedTable, key: Option<Vec<String>>) -> Self {
         Self {
             source: chosen.name.clone(),
             target: chosen.to.clone(),
@@ -288,7 +288,7 @@ pub mod tests {
     }
 
     /// Builds a table rule. `to` is `schema.table`, and either part may be empty.
-    pub fn rule(schema: &str, table: &str, to: &str, filter: &str) -> TableRule {
+    pub(crate) fn rule(schema: &str, table: &str, to: &str, filter: &str) -> TableRule {
         let (to_schema, to_table) = to.split_once('.').unwrap_or_default();
         let said = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         TableRule {

@@ -6,7 +6,7 @@
 
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, RowKey, TableSchema};
+use peer_schema::table::{Column, RowKey, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::check::circular::{Ring, Upstream};

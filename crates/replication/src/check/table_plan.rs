@@ -3,9 +3,7 @@
 //! Built by a peer that can reach the source (`peer_mysql::stages::prerequisites`), and sent as JSON to the peer that runs the
 //! command.
 
-use peer_schema::table::mapping::TargetColumn;
-use peer_schema::table::schema::TableSchema;
-use peer_schema::table::transform::{ColumnRole, Mask};
+use peer_schema::table::{ColumnRole, Mask, TableSchema, TargetColumn};
 use serde::{Deserialize, Serialize};
 
 use crate::check::overlap::JobTableInfo;

@@ -17,7 +17,7 @@ const TARGET_DURATION: Duration = Duration::from_millis(200);
 pub const TARGET_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkSize {
+pub(crate) struct ChunkSize {
     rows: u64,
 }
 
@@ -29,7 +29,7 @@ impl Default for ChunkSize {
 
 impl ChunkSize {
     /// Rows to read, at least 1.
-    pub fn rows(self) -> u64 {
+    pub(crate) fn rows(self) -> u64 {
         self.rows
     }
 
@@ -40,7 +40,7 @@ impl ChunkSize {
     /// trips. On a busy or distant server, a smaller chunk would be just as slow, so the size would keep shrinking until it
     /// reached a single row.
     #[must_use]
-    pub fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
+    pub(crate) fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
         let by_time = if took.is_zero() {
             self.rows.saturating_mul(2)
         } else {
@@ -60,7 +60,7 @@ impl ChunkSize {
 
     /// The size after a chunk that did not fit into memory.
     #[must_use]
-    pub fn halved(self) -> Self {
+    pub(crate) fn halved(self) -> Self {
         Self {
             rows: (self.rows / 2).max(1),
         }

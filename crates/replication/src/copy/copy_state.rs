@@ -9,10 +9,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use peer_schema::row::cascade::{CascadeGraph, may_change_keys};
-use peer_schema::row::change::{Change, Key};
-use peer_schema::row::layout::RowError;
+use peer_schema::row::{Change, Key, RowError};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::copy::fold::RouteError;
 use crate::copy::table_copy::{BoundaryOrder, CopyTable, DiscardReason, ReadRows};
@@ -259,7 +258,7 @@ impl CopyState {
     }
 
     /// Discards the rows and the fold of the open chunk. Its range is read again later.
-    pub fn discard(&mut self, id: SchemaId) {
+    pub(crate) fn discard(&mut self, id: SchemaId) {
         if let Some(table) = self.tables.get_mut(&id) {
             table.discard();
         }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use peer_schema::row::Row;
 use peer_schema::row::image::PartialRow;
-use peer_schema::row::layout::Row;
 use proptest::prelude::*;
 
 use super::tests::{LocalOrder, SERVER, TABLE, at, begin, copy_state, delete, insert, key, read, row, update};

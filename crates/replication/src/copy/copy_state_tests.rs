@@ -3,7 +3,7 @@
 
 use peer_schema::fixtures::table_with_key;
 use peer_schema::row::key::compare;
-use peer_schema::row::layout::{Row, RowLayout};
+use peer_schema::row::{Row, RowLayout};
 
 use super::*;
 use crate::copy::table_copy::{KeyState, ScanPiece, ScanView};
@@ -11,9 +11,9 @@ use crate::stream::binlog_position::is_at_or_after;
 use crate::stream::item::Chunk;
 use crate::stream::transaction_set::TransactionSet;
 
-pub const TABLE: SchemaId = SchemaId(0);
+pub(crate) const TABLE: SchemaId = SchemaId(0);
 
-pub struct LocalOrder;
+pub(crate) struct LocalOrder;
 
 impl BoundaryOrder for LocalOrder {
     fn is_at_most(&self, table: &TableSchema, key: &Key, boundary: &Key) -> bool {
@@ -21,38 +21,38 @@ impl BoundaryOrder for LocalOrder {
     }
 }
 
-pub fn table(has_key: bool) -> TableSchema {
+pub(crate) fn table(has_key: bool) -> TableSchema {
     let table = table_with_key();
     let key = table.key.clone().filter(|_| has_key);
     TableSchema { key, ..table }
 }
 
-pub fn row(id: i32, v: i32) -> Row {
+pub(crate) fn row(id: i32, v: i32) -> Row {
     let layout = RowLayout::new(&table(true));
     layout
         .build(&[Some(&id.to_le_bytes()), Some(&v.to_le_bytes())])
         .expect("two fixed values")
 }
 
-pub fn key(id: i32) -> Key {
+pub(crate) fn key(id: i32) -> Key {
     Key(vec![id.to_le_bytes().to_vec()])
 }
 
-pub fn insert(id: i32, v: i32) -> Change {
+pub(crate) fn insert(id: i32, v: i32) -> Change {
     Change::Insert {
         table: TABLE,
         after: row(id, v),
     }
 }
 
-pub fn delete(id: i32, v: i32) -> Change {
+pub(crate) fn delete(id: i32, v: i32) -> Change {
     Change::Delete {
         table: TABLE,
         before: row(id, v),
     }
 }
 
-pub fn update(old: (i32, i32), new: (i32, i32)) -> Change {
+pub(crate) fn update(old: (i32, i32), new: (i32, i32)) -> Change {
     Change::Update {
         table: TABLE,
         before: row(old.0, old.1),
@@ -60,14 +60,14 @@ pub fn update(old: (i32, i32), new: (i32, i32)) -> Change {
     }
 }
 
-pub fn at(offset: usize) -> BinlogPosition {
+pub(crate) fn at(offset: usize) -> BinlogPosition {
     BinlogPosition {
         file: "b.000001".into(),
         offset: offset as u64,
     }
 }
 
-pub fn copy_state(has_key: bool, cursor: Option<i32>) -> CopyState {
+pub(crate) fn copy_state(has_key: bool, cursor: Option<i32>) -> CopyState {
     let table = table(has_key);
     let row = CopyRow {
         cursor: cursor.map(key),
@@ -76,7 +76,7 @@ pub fn copy_state(has_key: bool, cursor: Option<i32>) -> CopyState {
     CopyState::new(&[table], &[row])
 }
 
-pub fn read(rows: Vec<Row>, high_mark: usize) -> ReadRows {
+pub(crate) fn read(rows: Vec<Row>, high_mark: usize) -> ReadRows {
     ReadRows {
         rows,
         high_mark: at(high_mark),
@@ -227,9 +227,9 @@ fn file_numbers_compare_as_numbers() {
     assert!(!is_at_or_after(&position("", 0), &position("b.000001", 4)));
 }
 
-pub const SERVER: &str = "00000000-0000-0000-0000-000000000001";
+pub(crate) const SERVER: &str = "00000000-0000-0000-0000-000000000001";
 
-pub fn begin(state: &mut CopyState, number: u64) {
+pub(crate) fn begin(state: &mut CopyState, number: u64) {
     state.begin(&TransactionId::parse(&format!("{SERVER}:{number}")).expect("a GTID"));
 }
 
@@ -335,7 +335,7 @@ fn partial_and_full_images_share_one_key() {
 fn parent_and_child(parent: Option<Option<i32>>, child: Option<Option<i32>>) -> CopyState {
     let mut tables = [table(true), table(true)];
     tables[1].name.table = "c".into();
-    tables[1].cascades.push(peer_schema::table::schema::Cascade {
+    tables[1].cascades.push(peer_schema::table::Cascade {
         constraint: "fk".into(),
         parent: tables[0].name.clone(),
         columns: vec!["id".into()],

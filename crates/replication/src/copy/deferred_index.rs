@@ -4,9 +4,8 @@
 //! from the start (for AUTO_INCREMENT, or for another table's foreign key) need not be detected here. The server refuses to drop them, so they stay
 //! in place.
 
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::index::{Index, IndexKind};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::definition::{Index, IndexKind, TableDefinition};
+use peer_schema::table::TableSchema;
 
 /// The minimum number of indexes for which deferring pays off. Measured on 4 × 250k rows (two cores, 2026-11-22): with one
 /// index, the copy took 10.3 to 13.4 s normally and 11.1 to 13.7 s deferred. With three indexes, it took 31.7 s normally and
@@ -42,7 +41,7 @@ pub fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

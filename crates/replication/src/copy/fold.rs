@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::row::change::Key;
 use peer_schema::row::image::PartialRow;
-use peer_schema::row::layout::{Row, RowError, RowLayout};
+use peer_schema::row::{Key, Row, RowError, RowLayout};
 use peer_schema::sql::name::TableName;
 
 /// A change that cannot be routed. No part of its transaction may be emitted, and an operator must act.
@@ -50,19 +49,19 @@ impl KeyChange {
 
 /// The last change of each key that the stream touched.
 #[derive(Debug, Default)]
-pub struct KeyFold {
+pub(crate) struct KeyFold {
     changes: BTreeMap<Key, KeyChange>,
     bytes: u64,
     is_invalid: bool,
 }
 
 impl KeyFold {
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Whether a change with an unknown effect has arrived, so that the fold cannot be applied.
-    pub fn is_invalid(&self) -> bool {
+    pub(crate) fn is_invalid(&self) -> bool {
         self.is_invalid
     }
 
@@ -72,12 +71,12 @@ impl KeyFold {
         self.bytes = 0;
     }
 
-    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
         self.changes.keys()
     }
 
     /// Records the current row for this key, or its deletion.
-    pub fn set(&mut self, key: Key, row: Option<&Row>) {
+    pub(crate) fn set(&mut self, key: Key, row: Option<&Row>) {
         self.put(key, row.map_or(KeyChange::Gone, |row| KeyChange::Row(row.detached())));
     }
 
@@ -85,7 +84,7 @@ impl KeyFold {
     ///
     /// # Errors
     /// A row does not match the layout.
-    pub fn patch(&mut self, key: Key, image: &PartialRow, layout: &RowLayout) -> Result<(), RowError> {
+    pub(crate) fn patch(&mut self, key: Key, image: &PartialRow, layout: &RowLayout) -> Result<(), RowError> {
         let change = match self.changes.get(&key) {
             _ if image.has_json_changes(layout)? => {
                 self.invalidate();
@@ -119,7 +118,7 @@ impl KeyFold {
     ///
     /// # Errors
     /// A row does not match the layout.
-    pub fn replay(
+    pub(crate) fn replay(
         mut self,
         rows: Vec<Row>,
         layout: &RowLayout,

@@ -1,7 +1,13 @@
 //! Copying tables while they are being written: chunks, the stream's changes to them, and deferred indexes.
 
-pub mod chunk_size;
-pub mod copy_state;
-pub mod deferred_index;
-pub mod fold;
-pub mod table_copy;
+pub(crate) mod chunk_size;
+mod copy_state;
+mod deferred_index;
+mod fold;
+mod table_copy;
+
+pub use chunk_size::TARGET_BYTES;
+pub use copy_state::{CopyState, KeyComparison};
+pub use deferred_index::{deferred_indexes, plain_indexes};
+pub use fold::RouteError;
+pub use table_copy::{BoundaryOrder, CopyTable, DiscardReason, ReadRows, ScanPiece, ScanView};

@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use peer_schema::row::auto_increment::{counter_column, counter_value, with_next_value};
 use peer_schema::row::cascade::self_references;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::image::PartialRow;
 use peer_schema::row::key::{compare, key_of};
-use peer_schema::row::layout::{Row, RowError, RowLayout};
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::row::{Change, Key, Row, RowError, RowLayout};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::copy::chunk_size::ChunkSize;
 use crate::copy::fold::{KeyFold, RouteError};
@@ -34,7 +33,7 @@ const CHUNKS_PER_SCAN: u64 = 8;
 
 /// The state of a key in the copy of its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyState {
+pub(crate) enum KeyState {
     /// The key's range is on the target, so changes are emitted unchanged.
     Copied,
     /// In the open chunk: changes are folded into it.
@@ -155,7 +154,7 @@ pub struct CopyTable {
 impl CopyTable {
     /// Returns a table that is copied up to `cursor`, which is `None` if nothing is copied. Every chunk must reflect the
     /// transactions in `since`.
-    pub fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: TransactionSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: TransactionSet) -> Self {
         let copied = match cursor {
             _ if is_done => CopiedRange::All,
             Some(key) => CopiedRange::UpTo(key),
@@ -181,7 +180,7 @@ impl CopyTable {
     }
 
     #[must_use]
-    pub fn with_old_rows(self, old_rows: ExistingRowsAction) -> Self {
+    pub(crate) fn with_old_rows(self, old_rows: ExistingRowsAction) -> Self {
         Self { old_rows, ..self }
     }
 
@@ -221,7 +220,7 @@ impl CopyTable {
     }
 
     /// The whole table is on the target.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.copied == CopiedRange::All && self.held_chunks == 0
     }
 
@@ -230,18 +229,18 @@ impl CopyTable {
     }
 
     /// Whether any rows of the table are on the target.
-    pub fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.copied != CopiedRange::Nothing
     }
 
     /// Whether the copied rows refer only to other copied rows of this table. This is true of a tree in which children have
     /// greater keys than their parents.
-    pub fn has_all_parents(&self) -> bool {
+    pub(crate) fn has_all_parents(&self) -> bool {
         self.backward_references.is_some()
     }
 
     /// Resets the copy progress, so that the table is copied again.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.restarts += 1;
         self.held_chunks = 0;
         (self.copied, self.backward_references) = (CopiedRange::Nothing, self_references(&self.schema));
@@ -254,7 +253,7 @@ impl CopyTable {
     }
 
     /// Has the rest of the table read by a new scan, at about the same time as another table of its foreign key cycle.
-    pub fn rescan_with_cycle(&mut self) {
+    pub(crate) fn rescan_with_cycle(&mut self) {
         self.restarts = self.restarts.max(RESTARTS_BEFORE_SCAN);
         self.mark_unusable(DiscardReason::Interrupted);
     }
@@ -286,7 +285,7 @@ impl CopyTable {
 
     /// Whether the stream must not advance for now. That includes the comparison of a table that was read whole, because a cascade
     /// would make it begin again.
-    pub fn holds_stream(&self) -> bool {
+    pub(crate) fn holds_stream(&self) -> bool {
         self.needs_view() || self.needs_piece() || self.is_read_whole() && self.held_chunks > 0
     }
 
@@ -342,14 +341,14 @@ impl CopyTable {
     }
 
     /// Marks the open chunk as unusable. Does nothing if no chunk is open.
-    pub fn mark_unusable(&mut self, reason: DiscardReason) {
+    pub(crate) fn mark_unusable(&mut self, reason: DiscardReason) {
         if let Some(open) = &mut self.open {
             open.unusable = Some(reason);
         }
     }
 
     /// Records a change in the current transaction that may affect any row of the table.
-    pub fn record_unknown_change(&mut self) {
+    pub(crate) fn record_unknown_change(&mut self) {
         if self.open.as_ref().is_some_and(|open| open.unusable.is_none()) && !self.includes_transaction() {
             self.mark_unusable(DiscardReason::Stale);
         }
@@ -366,7 +365,7 @@ impl CopyTable {
     }
 
     /// Why the open chunk must be discarded. `None` if it may still become part of the copy.
-    pub fn discard_reason(&self) -> Option<DiscardReason> {
+    pub(crate) fn discard_reason(&self) -> Option<DiscardReason> {
         let open = self.open.as_ref()?;
         match &open.fold {
             Fold::ByKey(fold) if open.bytes + fold.bytes() > CHUNK_HELD_MAX && !self.holds_one_row() => {
@@ -378,7 +377,7 @@ impl CopyTable {
     }
 
     /// Discards the open chunk if it is unusable, and returns the reason.
-    pub fn discard_unusable(&mut self) -> Option<DiscardReason> {
+    pub(crate) fn discard_unusable(&mut self) -> Option<DiscardReason> {
         let reason = self.discard_reason()?;
         self.discard();
         match reason {
@@ -408,14 +407,14 @@ impl CopyTable {
     }
 
     /// Returns the boundary keys with which a key must be compared to determine its state.
-    pub fn boundaries(&self) -> impl Iterator<Item = &Key> {
+    pub(crate) fn boundaries(&self) -> impl Iterator<Item = &Key> {
         self.cursor()
             .into_iter()
             .chain(self.open.as_ref().and_then(|open| open.high.as_ref()))
     }
 
     /// Whether the open chunk cannot be made smaller: it holds at most one row, and all its folded changes are to that row.
-    pub fn holds_one_row(&self) -> bool {
+    pub(crate) fn holds_one_row(&self) -> bool {
         let Some(open) = &self.open else { return true };
         let rows = open.read.as_ref().map_or(&[][..], |read| &read.rows);
         let Fold::ByKey(fold) = &open.fold else { return false };
@@ -432,7 +431,7 @@ impl CopyTable {
     ///
     /// # Errors
     /// The row does not match the table's layout.
-    pub fn key(&self, row: &Row) -> Result<Option<Key>, RowError> {
+    pub(crate) fn key(&self, row: &Row) -> Result<Option<Key>, RowError> {
         key_of(&self.schema, &self.layout, row)
     }
 
@@ -440,7 +439,7 @@ impl CopyTable {
     ///
     /// # Errors
     /// A row does not match the table's layout.
-    pub fn keys(&self, change: &Change) -> Result<Vec<Key>, RowError> {
+    pub(crate) fn keys(&self, change: &Change) -> Result<Vec<Key>, RowError> {
         let (first, second) = match change.plain() {
             Change::Insert { after: row, .. } | Change::Delete { before: row, .. } => (self.key(row)?, None),
             Change::Update { before, after, .. } => (self.key(before)?, self.key(after)?),
@@ -459,7 +458,7 @@ impl CopyTable {
     }
 
     /// Opens the chunk from the cursor up to `high`, or to the end if that is `None`. Call only between transactions.
-    pub fn open(&mut self, high: Option<Key>) {
+    pub(crate) fn open(&mut self, high: Option<Key>) {
         debug_assert!(
             self.open.is_none() && !self.is_done(),
             "one chunk at a time, of a table that is not done"
@@ -479,12 +478,12 @@ impl CopyTable {
     }
 
     /// Forgets the open chunk: its range is unread again.
-    pub fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.open = None;
     }
 
     /// Stores the rows that were read for the open chunk. Does nothing if the chunk was discarded in the meantime.
-    pub fn put_rows(&mut self, read: ReadRows) {
+    pub(crate) fn put_rows(&mut self, read: ReadRows) {
         if let Some(open) = &mut self.open {
             let bytes = read.rows.iter().map(Row::memory_bytes).sum();
             self.size = self.size.after(read.rows.len() as u64, bytes, read.took);
@@ -511,7 +510,7 @@ impl CopyTable {
     }
 
     /// Records that the stream begins this transaction.
-    pub fn begin(&mut self, gtid: &TransactionId) {
+    pub(crate) fn begin(&mut self, gtid: &TransactionId) {
         if let Some(Fold::Scan(ScanPhase::Opened {
             view,
             includes_transaction,
@@ -525,7 +524,7 @@ impl CopyTable {
     ///
     /// # Errors
     /// A row does not match the table's layout, or it moved out of a range that is not yet copied and its image lacks columns.
-    pub fn route(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
+    pub(crate) fn route(&mut self, change: Change, order: &impl BoundaryOrder) -> Result<Option<Change>, RouteError> {
         if self.is_done() {
             return Ok(Some(change));
         }
@@ -639,7 +638,7 @@ impl CopyTable {
         }))
     }
 
-    pub fn key_state(&self, key: &Key, order: &impl BoundaryOrder) -> KeyState {
+    pub(crate) fn key_state(&self, key: &Key, order: &impl BoundaryOrder) -> KeyState {
         match &self.copied {
             CopiedRange::All => return KeyState::Copied,
             CopiedRange::UpTo(cursor) if order.is_at_most(&self.schema, key, cursor) => return KeyState::Copied,
@@ -677,7 +676,7 @@ impl CopyTable {
     ///
     /// # Errors
     /// A row does not match the table's layout.
-    pub fn close(&mut self, at: &BinlogPosition) -> Result<Vec<Item>, RowError> {
+    pub(crate) fn close(&mut self, at: &BinlogPosition) -> Result<Vec<Item>, RowError> {
         if self.open.is_none() || self.discard_reason().is_some() {
             return Ok(Vec::new());
         }

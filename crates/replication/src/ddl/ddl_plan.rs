@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peer_schema::definition::Unsupported;
-use peer_schema::definition::collation::{SqlCollation, collation_name, database_collation};
+use peer_schema::definition::{SqlCollation, Unsupported, collation_name, database_collation};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::reshape::name_after;
 
@@ -190,8 +189,8 @@ fn rename(
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::definition::session::DdlSession;
-    use peer_schema::table::schema::TableSchema;
+    use peer_schema::definition::DdlSession;
+    use peer_schema::table::TableSchema;
     use proptest::prelude::*;
 
     use super::*;

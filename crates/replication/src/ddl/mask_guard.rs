@@ -4,11 +4,10 @@
 //! The source task calls this before it sends a new definition, so no row is read under a definition that was refused.
 
 use itertools::Itertools;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::{ChangeIntent, TableDefinition};
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema};
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::fault::Fault;
@@ -162,7 +161,7 @@ fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
 ///
 /// # Errors
 /// Same as `check_ddl`.
-pub fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
     let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
     exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
 }

@@ -3,10 +3,15 @@
 pub mod ddl_plan;
 pub mod mask_guard;
 pub mod online_change;
-pub mod outcome;
-pub mod policy;
-pub mod position;
+mod outcome;
+pub(crate) mod policy;
+mod position;
 pub mod row_statement;
-pub mod scope;
+mod scope;
 pub mod statement;
 pub mod takeover;
+
+pub use outcome::DdlOutcome;
+pub use policy::{DdlAction, DdlPolicy};
+pub use position::{DdlPosition, TableRole};
+pub use scope::{ReplicatedNames, TableImpact, changes_rows};

@@ -3,10 +3,9 @@
 //!
 //! The job follows the definition of the ghost table and ignores its rows (docs/algorithms/ddl.md#online-tools).
 
-use peer_schema::definition::constraint::ForeignKey;
-use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::{ChangeIntent, ForeignKey};
 use peer_schema::sql::name::{TableName, has_name, quoted};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::ddl::position::{DdlPosition, TableRole};
 use crate::ddl::statement::{DdlStatement, TableBody};
@@ -18,7 +17,7 @@ use crate::stream::schema_change::DdlStep;
 const GH_OST_COMMENT: &[u8] = b"/* gh-ost ";
 
 /// Returns the steps of a statement that is part of an online schema change; `None` for any other statement.
-pub fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Vec<DdlStep>> {
+pub(crate) fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Vec<DdlStep>> {
     let ghost_of = |table: &TableName| at.catalog.ghosts().iter().rfind(|ghost| ghost.original == *table);
     let change = match statement {
         DdlStatement::CreateTable { table, body, .. } => {
@@ -58,7 +57,7 @@ pub fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Vec<DdlSt
 
 /// Returns the steps that stop tracking an online schema change, if a statement that is not part of the change touches its ghost
 /// table. If the tool has already removed the original table, a statement that uses the original's name counts too.
-pub fn abandoned(statement: &DdlStatement, at: &DdlPosition<'_>) -> Vec<DdlStep> {
+pub(crate) fn abandoned(statement: &DdlStatement, at: &DdlPosition<'_>) -> Vec<DdlStep> {
     let mut steps = Vec::new();
     let mut statement = statement.clone();
     let database = match &statement {

@@ -6,8 +6,7 @@
 use std::collections::BTreeSet;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::reshape;
-use peer_schema::table::schema::{TableSchema, TableState};
+use peer_schema::table::{TableSchema, TableState, reshape};
 
 use crate::ddl::mask_guard;
 use crate::diagnostic::fault::Fault;

@@ -1,6 +1,6 @@
 //! What a job knows about its tables at the binlog position of a schema change.
 
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::DdlSession;
 use peer_schema::sql::name::TableName;
 
 use crate::stream::catalog::Catalog;

@@ -6,9 +6,7 @@
 //! from elsewhere. Anything that it does not understand with certainty is left to `ddl::scope`, which refuses statements
 //! that may concern a replicated table.
 
-use peer_schema::definition::Unsupported;
-use peer_schema::definition::cursor::Cursor;
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::{Cursor, DdlSession, Unsupported};
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::characters;
 use peer_schema::sql::versioned_comment::depends_on_version;

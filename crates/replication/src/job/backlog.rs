@@ -1,7 +1,6 @@
 //! Decides when `peer resync JOB` skips the job's backlog instead of applying it (docs/algorithms/resync.md#backlog).
 
-use peer_schema::table::schema::TableSchema;
-use peer_schema::table::transform::OnDelete;
+use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::ddl::policy::DdlPolicy;
 use crate::diagnostic::error_code::ErrorCode;
@@ -77,7 +76,7 @@ fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::table::mapping::RowKind;
+    use peer_schema::table::RowKind;
 
     use super::*;
     use crate::fixtures::spec;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_schema::table::mapping::RowKind;
+use peer_schema::table::RowKind;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -135,7 +135,7 @@ impl JobFile {
     }
 
     /// Returns the values of a fully qualified key as inline TOML: a single value, or one for each `[[item]]`.
-    pub fn values_of(&self, full_key: &str) -> Vec<String> {
+    pub(crate) fn values_of(&self, full_key: &str) -> Vec<String> {
         let mut found = Vec::<Vec<String>>::new();
         let mut section = "";
         let mut plain = Vec::new();

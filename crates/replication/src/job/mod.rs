@@ -5,12 +5,26 @@ pub mod database;
 pub mod job_file;
 pub mod kafka;
 pub mod pair;
-pub mod policy;
-pub mod remedy;
-pub mod resolve_request;
-pub mod setting;
+mod policy;
+mod remedy;
+mod resolve_request;
+mod setting;
 pub mod skip;
-pub mod spec;
+pub(crate) mod spec;
 pub mod spec_diff;
-pub mod status;
+pub(crate) mod status;
 pub mod update_plan;
+
+pub use policy::{Policy, ReschedulePolicy, RestartPolicy};
+pub use remedy::Remedy;
+pub use resolve_request::ResolveRequest;
+pub use setting::Setting;
+pub use spec::{
+    Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable, JobSpec, LinkSpec,
+    MysqlSink, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget, StartPoint, Task, ThreadLimit,
+};
+pub use status::{
+    Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
+    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkPhase, SinkStatus, SourcePhase, SourceStatus,
+    TableProgress, TaskTotals,
+};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::serialization::default_value::is_default;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};

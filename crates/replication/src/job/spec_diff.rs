@@ -20,7 +20,7 @@ const RATE: &str = "link.rate_bytes";
 const DIFFERENCES_MAX: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldDifference {
+pub(crate) struct FieldDifference {
     /// Path of the field in the stored spec, such as `link.rate_bytes`.
     pub path: String,
     /// Human-readable description with the key and units of job.toml, such as `link.rate: 0 -> 3 MB/s`.
@@ -28,7 +28,7 @@ pub struct FieldDifference {
 }
 
 /// Returns every field that differs, sorted by path.
-pub fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
+pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
     let mut found = Vec::new();
     compare("", old, new, &mut found);
     if found.iter().any(|field| structured_key(&field.path).is_some())
@@ -99,13 +99,13 @@ pub fn differences(old: &Value, new: &Value) -> Vec<String> {
     found
 }
 
-pub fn is_below(path: &str, above: &str) -> bool {
+pub(crate) fn is_below(path: &str, above: &str) -> bool {
     path.strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// Returns the dotted path of the field `key` of the section at `path`.
-pub fn field_path(path: &str, key: &str) -> String {
+pub(crate) fn field_path(path: &str, key: &str) -> String {
     if path.is_empty() {
         key.to_owned()
     } else {
@@ -150,7 +150,7 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
 
 /// Returns the job.toml key for a path in the stored spec: `link.rate` for `link.rate_bytes`, `sink.host` for
 /// `sink.endpoint.host`.
-pub fn key_in_file(path: &str) -> String {
+pub(crate) fn key_in_file(path: &str) -> String {
     match path {
         RATE => return "link.rate".to_owned(),
         "source.standbys" => return "source.hosts after the first".to_owned(),

@@ -1,7 +1,13 @@
 //! Rate limiting, flow control and rate measurement for the link between two peers.
 
-pub mod congestion;
-pub mod recent_rate;
-pub mod token_bucket;
-pub mod wait_clock;
-pub mod window;
+mod congestion;
+mod recent_rate;
+mod token_bucket;
+pub(crate) mod wait_clock;
+mod window;
+
+pub use congestion::Congestion;
+pub use recent_rate::RecentRate;
+pub use token_bucket::TokenBucket;
+pub use wait_clock::{WaitClock, WaitTime};
+pub use window::{GrantWindow, send_window};

@@ -22,7 +22,7 @@ pub struct TokenBucket {
 
 impl TokenBucket {
     /// Creates a full bucket of `burst` bytes that refills at `rate` bytes per second.
-    pub fn new(rate: u64, burst: u64) -> Self {
+    pub(crate) fn new(rate: u64, burst: u64) -> Self {
         Self {
             rate,
             burst,

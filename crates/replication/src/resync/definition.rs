@@ -2,14 +2,11 @@
 //!
 //! All definitions here are translated for the target, unless stated otherwise.
 
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::column::{ColumnDefault, ColumnDefinition};
 use peer_schema::definition::compare::{Likeness, column_likeness, have_same_partitions, index_likeness};
-use peer_schema::definition::constraint::ForeignKey;
-use peer_schema::definition::index::Index;
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, ForeignKey, Index, TableDefinition};
 use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::{can_store, column_difference};
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema};
 
 use crate::resync::ownership::{OtherWriters, TableOwnership};
 use crate::scope::online_tool::is_helper_table;

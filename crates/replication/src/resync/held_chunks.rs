@@ -8,10 +8,9 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use bytes::Bytes;
 use itertools::Itertools;
 use peer_schema::row::cascade::CascadeGraph;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::image::{PartialRow, bitmap};
-use peer_schema::row::layout::{Row, RowError, is_set};
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::row::{Change, Key, Row, RowError, is_set};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::copy::chunk_size::TARGET_BYTES;
 use crate::resync::keyless_pass::KeylessPass;
@@ -27,7 +26,7 @@ const BUCKET_ROWS: usize = 64;
 const HELD_BYTES_MAX: u64 = 24 << 20;
 
 /// No further chunk is read while this many are held, because each change is looked up in every chunk of its table.
-pub const HELD_CHUNKS_MAX: usize = 32;
+pub(crate) const HELD_CHUNKS_MAX: usize = 32;
 
 /// Bytes by which changes may enlarge a held chunk. Beyond that, its rows are dropped, and it is read again if it differs.
 const GROWTH_BYTES_MAX: u64 = 1 << 20;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use peer_schema::row::image::bitmap;
-use peer_schema::row::layout::{Row, is_set};
+use peer_schema::row::{Row, is_set};
 
 use crate::resync::row_hasher::bucket_of;
 use crate::stream::resync_step::RowHash;
@@ -23,7 +23,7 @@ const ROW_OVERHEAD_BYTES: u64 = 128;
 type TableSummary = (u64, Vec<u64>);
 
 #[derive(Debug)]
-pub struct KeylessPass {
+pub(crate) struct KeylessPass {
     /// The buckets that may still differ; `None` as long as all rows have fitted in memory.
     pending: Option<Bytes>,
     /// Whether a row that differs may have moved to a bucket that is not pending.
@@ -56,7 +56,7 @@ impl KeylessPass {
         self.pending.as_ref().is_none_or(|pending| is_set(pending, bucket))
     }
 
-    pub fn add(&mut self, rows: Vec<(RowHash, Row)>) {
+    pub(crate) fn add(&mut self, rows: Vec<(RowHash, Row)>) {
         self.sums.resize(BUCKETS, 0);
         self.count += rows.len() as u64;
         for (hash, row) in rows {
@@ -82,24 +82,24 @@ impl KeylessPass {
     }
 
     /// Whether the rows of a single bucket do not fit in memory.
-    pub fn is_overfull(&self) -> bool {
+    pub(crate) fn is_overfull(&self) -> bool {
         self.bytes > BUCKET_BYTES_MAX
     }
 
     /// Records a change between two passes whose effect on the rows is unknown.
-    pub fn record_unknown_change(&mut self) {
+    pub(crate) fn record_unknown_change(&mut self) {
         self.may_have_moved = self.pending.is_some();
     }
 
     /// Ends the reading, and returns the held rows. Unless these are all rows, also returns the summary of all rows.
-    pub fn take(&mut self) -> (Vec<(RowHash, Row)>, Option<TableSummary>) {
+    pub(crate) fn take(&mut self) -> (Vec<(RowHash, Row)>, Option<TableSummary>) {
         self.bytes = 0;
         let of_all_rows = (std::mem::take(&mut self.count), std::mem::take(&mut self.sums));
         (std::mem::take(&mut self.rows), self.pending.is_some().then_some(of_all_rows))
     }
 
     /// Takes the bitmap of the differing buckets, and returns those that this pass can correct.
-    pub fn narrow(&mut self, differing: &Bytes) -> Bytes {
+    pub(crate) fn narrow(&mut self, differing: &Bytes) -> Bytes {
         if self.pending.is_none() {
             return differing.clone();
         }
@@ -112,7 +112,7 @@ impl KeylessPass {
     }
 
     /// Records that the held buckets are now equal. Returns false if another pass is needed.
-    pub fn finish(&mut self) -> bool {
+    pub(crate) fn finish(&mut self) -> bool {
         *self = Self {
             pending: self.pending.take().filter(|left| left.iter().any(|bits| *bits != 0)),
             ..Self::default()

@@ -1,11 +1,15 @@
 //! The decisions of a resynchronization in place, on both sides of the link (docs/algorithms/resync.md).
 
 pub mod definition;
-pub mod held_chunks;
+mod held_chunks;
 mod keyless_pass;
 pub mod ownership;
-pub mod row_hasher;
-pub mod target_range;
+mod row_hasher;
+mod target_range;
 
 #[cfg(test)]
 mod simulation_tests;
+
+pub use held_chunks::{HeldChunks, ResyncAction};
+pub use row_hasher::RowHasher;
+pub use target_range::{ListingMatch, SummaryMatch};

@@ -2,10 +2,9 @@
 //! (docs/algorithms/resync.md#ownership).
 
 use peer_schema::definition::TableDefinition;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::has_name;
-use peer_schema::table::mapping::RowKind;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::{RowKind, TableSchema};
 
 use crate::scope::fan_in::RowSubset;
 

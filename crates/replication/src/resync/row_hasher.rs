@@ -5,8 +5,8 @@ use std::hash::Hasher;
 
 use peer_schema::json::stored_text::{self, VERBATIM};
 use peer_schema::json::tree;
-use peer_schema::row::layout::{Row, RowError, RowLayout};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::row::{Row, RowError, RowLayout};
+use peer_schema::table::TableSchema;
 use twox_hash::XxHash64;
 
 use crate::stream::resync_step::RowHash;
@@ -43,7 +43,7 @@ impl RowHasher {
         &self.layout
     }
 
-    pub fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.key.is_some()
     }
 
@@ -98,6 +98,6 @@ fn json_text(value: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Returns the bucket of a row among `buckets`, which must not be 0.
-pub fn bucket_of(identity: u64, buckets: u32) -> usize {
+pub(crate) fn bucket_of(identity: u64, buckets: u32) -> usize {
     (identity % u64::from(buckets)) as usize
 }

@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 
 use peer_schema::fixtures::table_of;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::image::{PartialRow, bitmap};
-use peer_schema::row::layout::{Row, RowLayout};
-use peer_schema::table::schema::{ColumnKind, SchemaId, TableSchema};
+use peer_schema::row::{Change, Key, Row, RowLayout};
+use peer_schema::table::{ColumnKind, SchemaId, TableSchema};
 use proptest::prelude::*;
 
 use crate::resync::held_chunks::{HeldChunks, ResyncAction};

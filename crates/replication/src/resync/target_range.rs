@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use peer_schema::row::image::bitmap;
-use peer_schema::row::layout::is_set;
+use peer_schema::row::is_set;
 
 use crate::resync::row_hasher::bucket_of;
 use crate::stream::resync_step::RowHash;

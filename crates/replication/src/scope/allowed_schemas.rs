@@ -29,7 +29,7 @@ impl AllowedSchemas {
     }
 
     /// Whether every schema that begins with `prefix` is allowed.
-    pub fn allows_prefix(&self, prefix: &str) -> bool {
+    pub(crate) fn allows_prefix(&self, prefix: &str) -> bool {
         let mut prefixes = self.0.iter().filter_map(|name| name.strip_suffix('*'));
         self.is_unlimited() || prefixes.any(|allowed| prefix.starts_with(allowed))
     }

@@ -8,10 +8,9 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
-use peer_schema::filter::expr::{Comparison, Expr};
 use peer_schema::filter::parse::parse;
-use peer_schema::table::schema::TableSchema;
-use peer_schema::table::transform::{Constant, Transforms};
+use peer_schema::filter::{Comparison, Expr};
+use peer_schema::table::{Constant, TableSchema, Transforms};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::error_code::ErrorCode;
@@ -24,7 +23,7 @@ const CLASHES_MAX: usize = 20;
 
 /// Whether a row can pass both of two filters, judging only by their text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Overlap {
+pub(crate) enum Overlap {
     No,
     /// The filters are too complex to decide.
     Unknown,
@@ -56,7 +55,7 @@ fn origin_of(transforms: &Transforms) -> BTreeMap<String, String> {
 
 impl RowSubset {
     /// Returns the replicated rows of a table that a job has selected.
-    pub fn from_selected(chosen: &SelectedTable) -> Self {
+    pub(crate) fn from_selected(chosen: &SelectedTable) -> Self {
         let Some(rule) = &chosen.rule else { return Self::default() };
         let renamed = rule.to.columns.iter().map(|(old, new)| (old.to_lowercase(), new.clone()));
         Self {
@@ -92,7 +91,7 @@ impl RowSubset {
     }
 
     /// Whether rows that pass this filter can also pass `next`, the filter of a job that reads this job's target table.
-    pub fn overlaps(&self, next: &Self) -> Overlap {
+    pub(crate) fn overlaps(&self, next: &Self) -> Overlap {
         let on_its_source = Self {
             filter: next.filter.clone(),
             ..Self::default()
@@ -107,7 +106,7 @@ impl RowSubset {
     }
 
     /// Whether the filter limits one of these lowercase target columns to a range, as that of a shard does.
-    pub fn restricts(&self, key: &[String]) -> bool {
+    pub(crate) fn restricts(&self, key: &[String]) -> bool {
         self.ranges().keys().any(|column| key.contains(column))
     }
 
@@ -136,7 +135,7 @@ impl RowSubset {
 
 /// Returns the lowercase name of a target column for which the two filters allow disjoint ranges. This rules out collisions only
 /// if the column is part of the key.
-pub fn disjoint_column(one: &RowSubset, other: &RowSubset) -> Option<String> {
+pub(crate) fn disjoint_column(one: &RowSubset, other: &RowSubset) -> Option<String> {
     disjoint_range_column(&one.ranges(), &other.ranges())
 }
 
@@ -157,7 +156,7 @@ pub fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, ot
 /// filters restrict a column to disjoint ranges, there is no fault. Instead, the column is added to each table's `apart`
 /// list, and must be part of the key. Names are compared case-sensitively, because only the target knows whether it folds
 /// case; preflight and the sink check that.
-pub fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
+pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
     let together = (0..chosen.len()).into_group_map_by(|at| chosen[*at].to.to_string());
     let subsets: Vec<_> = chosen.iter().map(RowSubset::from_selected).collect();
     let ranges: Vec<_> = subsets.iter().map(RowSubset::ranges).collect();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::transform::Mask;
+use peer_schema::table::Mask;
 use serde::{Deserialize, Serialize};
 
 use crate::scope::pattern::TablePattern;
@@ -81,7 +81,7 @@ impl JobScope {
     }
 
     /// Returns the tables that the job selects by exact name.
-    pub fn tables(&self) -> &[TableName] {
+    pub(crate) fn tables(&self) -> &[TableName] {
         &self.tables
     }
 
@@ -244,7 +244,7 @@ fn has_same_mapping(a: &SelectedTable, b: &SelectedTable) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::table::mapping::RowKind;
+    use peer_schema::table::RowKind;
 
     use super::*;
     use crate::scope::pattern::{NamePattern, TablePattern};

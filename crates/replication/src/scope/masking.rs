@@ -6,13 +6,10 @@ use std::fmt;
 
 use data_encoding::HEXLOWER;
 use itertools::Itertools;
-use peer_schema::definition::collation::SqlCollation;
-use peer_schema::definition::column::ColumnDefinition;
-use peer_schema::row::constant;
-use peer_schema::row::value::{little_endian, signed_little_endian};
-use peer_schema::sql::charset::Charset;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
-use peer_schema::table::transform::Mask;
+use peer_schema::definition::{ColumnDefinition, SqlCollation};
+use peer_schema::row::{constant, little_endian, signed_little_endian};
+use peer_schema::sql::Charset;
+use peer_schema::table::{Column, ColumnKind, Mask, TableSchema};
 use ring::hmac;
 
 use crate::diagnostic::error_code::ErrorCode;
@@ -61,7 +58,7 @@ impl MaskKeys {
 
 /// A mask that fits its column.
 #[derive(Clone, Debug)]
-pub enum ColumnMask {
+pub(crate) enum ColumnMask {
     /// Canonical bytes; `None` for NULL.
     Constant(Option<Vec<u8>>),
     KeepLast {
@@ -78,7 +75,7 @@ pub enum ColumnMask {
 
 /// How a value becomes the hash's message. Equal values give equal messages in any column type and character set.
 #[derive(Clone, Copy, Debug)]
-pub enum HashInput {
+pub(crate) enum HashInput {
     Bytes,
     Text(Charset),
     Signed,
@@ -88,7 +85,7 @@ pub enum HashInput {
 impl ColumnMask {
     /// # Errors
     /// Describes the columns that the mask requires.
-    pub fn new(mask: &Mask, column: &ColumnDefinition, keys: &MaskKeys) -> Result<Self, &'static str> {
+    pub(crate) fn new(mask: &Mask, column: &ColumnDefinition, keys: &MaskKeys) -> Result<Self, &'static str> {
         let text = column.collation.as_ref().filter(|_| column.length().is_some());
         let is_plain = |collation: &SqlCollation| collation.is_utf8() || collation.is_binary();
         match mask {
@@ -121,7 +118,7 @@ impl ColumnMask {
     }
 
     /// Returns the masked value in canonical bytes. Only a constant replaces NULL.
-    pub fn apply(&self, value: Option<&[u8]>) -> Option<Cow<'_, [u8]>> {
+    pub(crate) fn apply(&self, value: Option<&[u8]>) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Constant(constant) => constant.as_deref().map(Cow::Borrowed),
             Self::KeepLast { count, is_utf8 } => Some(keep_last(value?, *count, *is_utf8).into()),
@@ -160,7 +157,7 @@ fn keep_last(value: &[u8], count: usize, is_utf8: bool) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::parsed;
-    use peer_schema::table::transform::Constant;
+    use peer_schema::table::Constant;
 
     use super::*;
 

@@ -7,13 +7,13 @@ use regex::{Captures, Regex};
 
 use crate::scope::pattern::{NamePattern, Renaming, TablePattern};
 
-pub struct BadPattern {
+pub(crate) struct BadPattern {
     pub pattern: String,
     pub reason: String,
 }
 
 /// A compiled `TablePattern`.
-pub struct Matcher<'p> {
+pub(crate) struct Matcher<'p> {
     schema: Name<'p>,
     table: Option<Name<'p>>,
 }
@@ -50,7 +50,7 @@ impl<'p> Name<'p> {
 }
 
 impl<'p> Matcher<'p> {
-    pub fn new(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
+    pub(crate) fn new(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
         Ok(Self {
             schema: Name::of(&pattern.schema)?,
             table: pattern.table.as_ref().map(Name::of).transpose()?,
@@ -58,18 +58,18 @@ impl<'p> Matcher<'p> {
     }
 
     /// Returns the table if both its schema and its name are exact rather than patterns.
-    pub fn exact(&self) -> Option<TableName> {
+    pub(crate) fn exact(&self) -> Option<TableName> {
         match (&self.schema, &self.table) {
             (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName::new(*schema, *table)),
             _ => None,
         }
     }
 
-    pub fn matches_schema(&self, schema: &str) -> bool {
+    pub(crate) fn matches_schema(&self, schema: &str) -> bool {
         self.schema.is_match(schema)
     }
 
-    pub fn captures<'a>(&self, name: &'a TableName) -> Option<Groups<'a>> {
+    pub(crate) fn captures<'a>(&self, name: &'a TableName) -> Option<Groups<'a>> {
         let is_match = self.schema.is_match(&name.schema) && self.table.as_ref().is_none_or(|table| table.is_match(&name.table));
         let schema = self.schema.captures(&name.schema);
         let table = self.table.as_ref().and_then(|table| table.captures(&name.table));
@@ -78,7 +78,7 @@ impl<'p> Matcher<'p> {
 }
 
 /// The capture groups from matching one table name.
-pub struct Groups<'a> {
+pub(crate) struct Groups<'a> {
     schema: Option<Captures<'a>>,
     table: Option<Captures<'a>>,
 }
@@ -86,7 +86,7 @@ pub struct Groups<'a> {
 impl Groups<'_> {
     /// Returns the table's name on the target. Group references in the schema template refer to the schema pattern, and those in
     /// the table template refer to the table pattern. If that pattern is not a regular expression, the other pattern is used.
-    pub fn renamed(&self, name: &TableName, to: &Renaming) -> TableName {
+    pub(crate) fn renamed(&self, name: &TableName, to: &Renaming) -> TableName {
         let schema = self.schema.as_ref();
         let table = self.table.as_ref();
         let part = |template: &Option<String>, old: &str, groups: Option<&Captures<'_>>| match (template, groups) {
@@ -106,7 +106,7 @@ impl Groups<'_> {
 }
 
 /// Whether a table that matches `which` could be renamed to `name`. Capture groups are assumed to match anything.
-pub fn may_map_to(which: &TablePattern, to: &Renaming, name: &TableName) -> bool {
+pub(crate) fn may_map_to(which: &TablePattern, to: &Renaming, name: &TableName) -> bool {
     let fits = |template: &Option<String>, pattern: Option<&NamePattern>, name: &str| match (template, pattern) {
         (Some(template), _) => Regex::new(&template_regex(template)).is_ok_and(|regex| regex.is_match(name)),
         (None, Some(pattern)) => Name::of(pattern).is_ok_and(|pattern| pattern.is_match(name)),

@@ -1,17 +1,30 @@
 //! What a job replicates: which tables, rows and columns, and under which names they reach the target.
 
-pub mod allowed_schemas;
-pub mod fan_in;
-pub mod job_scope;
-pub mod masking;
-pub mod matcher;
-pub mod name_regex;
-pub mod online_tool;
-pub mod pattern;
+pub(crate) mod allowed_schemas;
+pub(crate) mod fan_in;
+pub(crate) mod job_scope;
+mod masking;
+pub(crate) mod matcher;
+mod name_regex;
+pub(crate) mod online_tool;
+pub(crate) mod pattern;
 pub mod pattern_cost;
-pub mod projection;
-pub mod protected_schemas;
-pub mod rule;
+mod projection;
+pub(crate) mod protected_schemas;
+pub(crate) mod rule;
 pub mod selection;
-pub mod selector;
-pub mod table_map;
+pub(crate) mod selector;
+pub(crate) mod table_map;
+
+pub use allowed_schemas::AllowedSchemas;
+pub use fan_in::{ORIGIN_FIX, RowSubset, may_collide};
+pub use job_scope::{ALL_TABLES, JobScope, LOST_PROGRESS, NEW_POSITION, RestartPermission, ScopeEffect};
+pub use masking::MaskKeys;
+pub use name_regex::NameRegex;
+pub use online_tool::{is_helper_table, is_tool_trigger};
+pub use pattern::{NamePattern, Renaming, TablePattern};
+pub use projection::{Projection, ProjectionError};
+pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema, trial_schema};
+pub use rule::{SelectedTable, TableRule};
+pub use selector::{RowMapping, TableSelector};
+pub use table_map::{map_of, with_map};

@@ -26,7 +26,7 @@ pub struct NameRegex {
 
 impl NameRegex {
     /// Creates an expression that is compiled on first use.
-    pub fn new(text: impl Into<String>) -> Self {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
             compiled: Arc::default(),

@@ -18,7 +18,7 @@ pub fn is_tool_trigger(trigger: &str) -> bool {
 }
 
 /// Returns the tables that a ghost table with this name may replace, most likely first. Empty if it is not a ghost table name.
-pub fn originals(ghost: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn originals(ghost: &str) -> impl Iterator<Item = &str> {
     let prefixed = ghost.strip_suffix("_gho").or_else(|| ghost.strip_suffix("_new"));
     std::iter::successors(prefixed, |name| name.strip_prefix('_')).skip(1)
 }

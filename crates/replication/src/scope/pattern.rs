@@ -85,7 +85,7 @@ pub struct Renaming {
 
 impl Renaming {
     /// Whether nothing differs on the target.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }

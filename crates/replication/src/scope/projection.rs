@@ -7,15 +7,12 @@
 
 use std::borrow::Cow;
 
-use peer_schema::filter::row_filter::RowFilter;
-use peer_schema::row::change::Change;
+use peer_schema::filter::RowFilter;
 use peer_schema::row::constant::encode;
 use peer_schema::row::image::{PartialRow, bitmap};
-use peer_schema::row::layout::{Row, RowError, RowLayout};
-use peer_schema::table::mapping::{RowKind, TargetColumn};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::table::target_table::added_column;
-use peer_schema::table::transform::{ColumnRole, timestamp_bytes};
+use peer_schema::table::{ColumnRole, RowKind, TableSchema, TargetColumn, timestamp_bytes};
 
 use crate::scope::masking::{ColumnMask, MaskKeys};
 

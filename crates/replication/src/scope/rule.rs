@@ -1,7 +1,7 @@
 //! One `[[tables]]` rule of a job, and a table that it selects.
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::transform::Transforms;
+use peer_schema::table::Transforms;
 use serde::{Deserialize, Serialize};
 
 use crate::scope::pattern::{Renaming, TablePattern};
@@ -29,7 +29,7 @@ pub struct TableRule {
 
 impl TableRule {
     /// Returns a rule that replicates all rows and columns of the matching tables without renaming them.
-    pub fn plain(which: TablePattern) -> Self {
+    pub(crate) fn plain(which: TablePattern) -> Self {
         Self {
             which,
             filter: None,

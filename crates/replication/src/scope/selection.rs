@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::LazyLock;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::mapping::RowKind;
-use peer_schema::table::transform::{Mask, combined_masks};
+use peer_schema::table::{Mask, RowKind, combined_masks};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::error_code::ErrorCode;
@@ -74,7 +73,7 @@ impl Selection {
     }
 
     /// Returns the masks that the former selections have for a table; `None` if they do not select it, or mask it as its rule does.
-    pub fn former_masks(&self, table: &SelectedTable) -> Option<BTreeMap<String, Mask>> {
+    pub(crate) fn former_masks(&self, table: &SelectedTable) -> Option<BTreeMap<String, Mask>> {
         let rules = (self.former.iter()).filter_map(|former| choose_one(&former.exact, &former.selection, &table.name)?.rule);
         let masks = rules.map(|rule| rule.transforms.mask).reduce(combined_masks)?;
         (masks != table.rule.as_ref()?.transforms.mask).then_some(masks)
@@ -91,7 +90,7 @@ impl Selection {
 }
 
 /// Adds to a fault about masks that former masks may be its cause. Its new code lets `peer resync` leave the job's position.
-pub fn blame_former_masks(fault: Fault) -> Fault {
+pub(crate) fn blame_former_masks(fault: Fault) -> Fault {
     if !matches!(fault.code, ErrorCode::InvalidTransform | ErrorCode::MaskAtRisk) {
         return fault;
     }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::definition::constraint::ForeignKey;
+use peer_schema::definition::ForeignKey;
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::transform::Transforms;
+use peer_schema::table::Transforms;
 
 use crate::scope::matcher::Matcher;
 use crate::scope::rule::{SelectedTable, TableRule};
@@ -34,7 +34,7 @@ impl TableSelector {
 
     /// Returns the target name of the parent of `key`, a foreign key of `child`. Returns `None` if that foreign key cannot exist on
     /// the target.
-    pub fn parent_on_target(&self, child: &SelectedTable, key: &ForeignKey) -> Option<TableName> {
+    pub(crate) fn parent_on_target(&self, child: &SelectedTable, key: &ForeignKey) -> Option<TableName> {
         if child.to.table != child.name.table || !child.keeps_key(&key.columns) {
             return None;
         }

@@ -4,15 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::definition::column::ColumnDefinition;
-use peer_schema::definition::index::{Index, IndexKind};
-use peer_schema::definition::partition::Partitioning;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_schema::definition::{ColumnDefinition, Index, IndexKind, Partitioning};
+use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
-use peer_schema::table::mapping::{MappedColumn, RowKind, TableMap};
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::target_table::definition;
-use peer_schema::table::transform::{ColumnRole, Mask, OnDelete, Transforms, combined_masks};
+use peer_schema::table::{ColumnRole, MappedColumn, Mask, OnDelete, RowKind, TableMap, TableSchema, Transforms, combined_masks};
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::fault::Fault;
@@ -34,7 +30,7 @@ pub fn map_of(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelecto
 ///
 /// # Errors
 /// Same as `map_of`.
-pub fn map_without(
+pub(crate) fn map_without(
     table: &TableSchema,
     chosen: &SelectedTable,
     wanted: &TableSelector,
@@ -410,7 +406,7 @@ fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
 #[cfg(test)]
 mod tests {
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::schema::{Column, ColumnKind};
+    use peer_schema::table::{Column, ColumnKind};
 
     use super::*;
     use crate::scope::pattern::{NamePattern, Renaming, TablePattern};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of each list of tables. The oldest entry is forgotten first.
@@ -103,7 +103,7 @@ impl Catalog {
         self.collations.get(schema).map(String::as_str)
     }
 
-    pub fn set_collation(&mut self, schema: &str, collation: Option<&str>) {
+    pub(crate) fn set_collation(&mut self, schema: &str, collation: Option<&str>) {
         match collation {
             Some(collation) => self.collations.insert(schema.to_owned(), collation.to_owned()),
             None => self.collations.remove(schema),
@@ -114,7 +114,7 @@ impl Catalog {
         &self.ghosts
     }
 
-    pub fn ghosts_mut(&mut self) -> &mut [GhostTable] {
+    pub(crate) fn ghosts_mut(&mut self) -> &mut [GhostTable] {
         &mut self.ghosts
     }
 
@@ -122,20 +122,20 @@ impl Catalog {
         self.ghosts.iter().find(|ghost| ghost.definition.name == *name)
     }
 
-    pub fn ghost_mut(&mut self, name: &TableName) -> Option<&mut GhostTable> {
+    pub(crate) fn ghost_mut(&mut self, name: &TableName) -> Option<&mut GhostTable> {
         self.ghosts.iter_mut().find(|ghost| ghost.definition.name == *name)
     }
 
-    pub fn add_ghost(&mut self, ghost: GhostTable) {
+    pub(crate) fn add_ghost(&mut self, ghost: GhostTable) {
         self.forget(&ghost.definition.name);
         push_bounded(&mut self.ghosts, ghost);
     }
 
-    pub fn is_skipped(&self, table: &TableName) -> bool {
+    pub(crate) fn is_skipped(&self, table: &TableName) -> bool {
         self.skipped.contains(table)
     }
 
-    pub fn add_skipped(&mut self, table: &TableName) {
+    pub(crate) fn add_skipped(&mut self, table: &TableName) {
         self.forget(table);
         push_bounded(&mut self.skipped, table.clone());
     }
@@ -148,7 +148,7 @@ impl Catalog {
     }
 
     /// Records `tables` as abandoned, in addition to those of the catalog that this one replaces.
-    pub fn set_abandoned<'a>(&mut self, replaced: &Self, tables: impl Iterator<Item = &'a TableSchema>) {
+    pub(crate) fn set_abandoned<'a>(&mut self, replaced: &Self, tables: impl Iterator<Item = &'a TableSchema>) {
         self.abandoned.clone_from(&replaced.abandoned);
         for table in tables {
             push_bounded(&mut self.abandoned, (table.name.clone(), table.target_name().clone()));
@@ -156,7 +156,7 @@ impl Catalog {
     }
 
     /// Removes every entry for this table, including any ghost table that is meant to replace it.
-    pub fn forget(&mut self, table: &TableName) {
+    pub(crate) fn forget(&mut self, table: &TableName) {
         self.ghosts
             .retain(|ghost| ghost.definition.name != *table && ghost.original != *table);
         self.skipped.retain(|skipped| skipped != table);

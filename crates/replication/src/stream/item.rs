@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use peer_schema::row::change::{Change, Key};
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::row::{Change, Key, Row};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::stream::binlog_position::BinlogPosition;
 use crate::stream::catalog::Catalog;

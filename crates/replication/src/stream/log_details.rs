@@ -43,7 +43,7 @@ pub struct LogDetails {
 
 impl LogDetails {
     /// Returns the row locations, grouped into one slice per statement.
-    pub fn statements(&self) -> impl Iterator<Item = &[RowLocation]> {
+    pub(crate) fn statements(&self) -> impl Iterator<Item = &[RowLocation]> {
         self.places
             .chunk_by(|one, next| one.query.as_ref().map(Arc::as_ptr) == next.query.as_ref().map(Arc::as_ptr))
     }

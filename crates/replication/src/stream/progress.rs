@@ -3,9 +3,9 @@
 //! The sink reads the progress after acquiring the fence, sends it to the source in `Subscribe`, and writes it in the transaction
 //! of each group.
 
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::Seq;

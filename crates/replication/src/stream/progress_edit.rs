@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stream::binlog_position::BinlogPosition;
@@ -22,7 +22,7 @@ pub struct ListEdit<T> {
 
 impl<T: Clone + PartialEq> ListEdit<T> {
     /// Returns the edit that leaves `list` unchanged.
-    pub fn new(list: &[T]) -> Self {
+    pub(crate) fn new(list: &[T]) -> Self {
         Self {
             len: list.len(),
             changed: BTreeMap::new(),
@@ -30,7 +30,7 @@ impl<T: Clone + PartialEq> ListEdit<T> {
     }
 
     /// Returns the edit that turns `before` into `after`.
-    pub fn between(before: &[T], after: &[T]) -> Self {
+    pub(crate) fn between(before: &[T], after: &[T]) -> Self {
         let differs = |(at, element): &(usize, &T)| before.get(*at) != Some(element);
         Self {
             len: after.len(),
@@ -55,7 +55,7 @@ impl<T: Clone + PartialEq> ListEdit<T> {
     }
 
     /// Iterates over `list` as it is after the edit.
-    pub fn iter<'a>(&'a self, list: &'a [T]) -> impl Iterator<Item = &'a T> {
+    pub(crate) fn iter<'a>(&'a self, list: &'a [T]) -> impl Iterator<Item = &'a T> {
         (0..self.len).map_while(|at| self.changed.get(&at).or_else(|| list.get(at)))
     }
 
@@ -71,7 +71,7 @@ impl<T: Clone + PartialEq> ListEdit<T> {
     }
 
     /// Removes the elements at these indexes. The last elements move into the gaps, so all others keep their indexes.
-    pub fn remove(&mut self, list: &[T], mut indexes: Vec<usize>) {
+    pub(crate) fn remove(&mut self, list: &[T], mut indexes: Vec<usize>) {
         indexes.sort_unstable();
         for at in indexes.into_iter().rev() {
             self.len -= 1;

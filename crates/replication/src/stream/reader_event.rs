@@ -2,8 +2,8 @@
 //!
 //! Produced by each `peer_mysql::stages::change_reader::ChangeReader`, and merged with the copy by `peer_mysql::stages::interleaver`.
 
-use peer_schema::row::change::Change;
-use peer_schema::table::schema::SchemaId;
+use peer_schema::row::Change;
+use peer_schema::table::SchemaId;
 
 use crate::stream::binlog_position::BinlogPosition;
 use crate::stream::log_details::{LogAuthor, RowLocation};

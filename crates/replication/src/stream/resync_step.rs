@@ -4,9 +4,8 @@
 //! `resync::held_chunks` produces the steps and consumes the answers. `peer_mysql::sink::resync` does the reverse.
 
 use bytes::Bytes;
-use peer_schema::row::change::Key;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_schema::row::{Key, Row};
+use peer_schema::table::SchemaId;
 use serde::{Deserialize, Serialize};
 
 use crate::stream::transaction_set::TransactionSet;
@@ -80,7 +79,7 @@ pub struct ResyncCounts {
 }
 
 impl ResyncCounts {
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         *self == Self::default()
     }
 

@@ -3,11 +3,10 @@
 //! `peer_mysql::source::binlog::assembler` builds it with `ddl::ddl_plan`, `peer_mysql::stages::ddl_item` completes it, and the sink
 //! carries it out. `ddl::outcome` computes the progress after it.
 
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::{ChangeIntent, DdlSession};
 use peer_schema::printable::one_line;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::redactable::Redactable;
@@ -316,7 +315,7 @@ pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
 #[cfg(test)]
 pub mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::{Column, ColumnKind};
+    use peer_schema::table::{Column, ColumnKind};
 
     use super::*;
 
@@ -331,7 +330,7 @@ pub mod tests {
         }
     }
 
-    pub fn ddl(steps: Vec<DdlStep>) -> Ddl {
+    pub(crate) fn ddl(steps: Vec<DdlStep>) -> Ddl {
         Ddl {
             author: None,
             resolution: None,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::scope::job_scope::{JobScope, ScopeEffect};
@@ -170,7 +170,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::{Cascade, ColumnKind};
+    use peer_schema::table::{Cascade, ColumnKind};
 
     use super::*;
     use crate::scope::selection::Selection;

@@ -106,7 +106,7 @@ impl SourceId {
     }
 
     /// Whether the two sources are equal apart from their tags.
-    pub fn is_same_server(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Server { uuid, .. }, Self::Server { uuid: other, .. }) => uuid == other,
             _ => self == other,
@@ -114,7 +114,7 @@ impl SourceId {
     }
 
     /// Returns the length in bytes of the tag or log name, which is stored on the heap.
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::Server { tag: text, .. } | Self::Log(text) => text.len(),
             Self::Domain { .. } => 0,

@@ -35,7 +35,7 @@ impl JobPattern {
     }
 
     /// Returns `text`, which describes `job`, or a placeholder if the pattern does not cover that job.
-    pub fn reveal<'a>(&self, job: &str, text: &'a str) -> &'a str {
+    pub(crate) fn reveal<'a>(&self, job: &str, text: &'a str) -> &'a str {
         if self.covers(&JobName(job.to_owned())) {
             text
         } else {

@@ -79,7 +79,7 @@ pub fn format_size(bytes: u64) -> String {
 }
 
 /// Formats a rate in the largest decimal unit that divides it exactly, or as `0` if unlimited. `parse_rate` accepts the result.
-pub fn format_rate(bytes_per_s: u64) -> String {
+pub(crate) fn format_rate(bytes_per_s: u64) -> String {
     if bytes_per_s == 0 {
         return "0".to_owned();
     }

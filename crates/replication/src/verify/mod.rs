@@ -1,9 +1,21 @@
 //! Verifying that a job's source and target have the same rows: the queries, their answers, and the conclusions.
 
-pub mod continuous;
+pub(crate) mod continuous;
 pub mod outline;
-pub mod recent_changes;
-pub mod report;
-pub mod request;
-pub mod suspects;
-pub mod verdict;
+mod recent_changes;
+mod report;
+mod request;
+mod suspects;
+mod verdict;
+
+pub use continuous::{ChangedRows, ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult};
+pub use recent_changes::{RecentChanges, source_keys};
+pub use report::{
+    ColumnDifference, ExtraRows, ListedDifference, NAMED, NAMED_MAX, REPAIR_SESSION, Repair, TableResult, VerifyReport,
+    VerifyRequest,
+};
+pub use request::{
+    KEYS_MAX, ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, TableSummary, query_timeout,
+};
+pub use suspects::{DifferenceKind, RowDifference, Suspects};
+pub use verdict::Verdict;

@@ -1,18 +1,13 @@
 //! Compares the definition of a source table, as the job maps it, with that of the target table.
 
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::column::ColumnDefinition;
 use peer_schema::definition::compare::{
     DefinitionDifference, Discrepancy, Likeness, TablePart, column_likeness, differences, matching_check,
 };
-use peer_schema::definition::data_type::DataType;
-use peer_schema::definition::safety::{doubtful_columns, is_doubtful_check};
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::translate::for_target;
+use peer_schema::definition::{
+    ColumnDefinition, DataType, ServerVersion, TableDefinition, doubtful_columns, for_target, is_doubtful_check,
+};
 use peer_schema::table::compatibility::keep_wider_columns;
-use peer_schema::table::schema::TableSchema;
-use peer_schema::table::target_table;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnRole, TableSchema, target_table};
 use serde::{Deserialize, Serialize};
 
 /// A table as a server has it now.

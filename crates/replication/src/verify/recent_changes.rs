@@ -6,14 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::constant::encode;
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::Row;
+use peer_schema::row::{Change, Key, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::target_table::added_column;
-use peer_schema::table::transform::Constant;
+use peer_schema::table::{Constant, TableSchema};
 
 use crate::apply::group::Group;
 use crate::apply::group_tables::{GroupTable, GroupTables};
@@ -151,7 +149,7 @@ fn rows_of(effect: &TableEffect) -> impl Iterator<Item = &Row> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::schema::SchemaId;
+    use peer_schema::table::SchemaId;
 
     use super::*;
 

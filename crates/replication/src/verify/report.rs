@@ -1,6 +1,6 @@
 //! The results of a verification so far, which are reported to operators and used to resume after an interruption.
 
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

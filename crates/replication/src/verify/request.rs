@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::stream::transaction_set::TransactionSet;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::verify::request::RowDigest;

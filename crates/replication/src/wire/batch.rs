@@ -8,10 +8,9 @@
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::image::PartialRow;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_schema::row::{Change, Key, Row};
+use peer_schema::table::SchemaId;
 
 use crate::job::spec::Compression;
 use crate::stream::item::{Chunk, CopyPlan, Item, TxnPart};
@@ -407,9 +406,9 @@ fn image_of(head: ImageHead, body: &mut Body) -> Result<PartialRow, WireError> {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::definition::session::DdlSession;
+    use peer_schema::definition::DdlSession;
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+    use peer_schema::table::{Column, ColumnKind, TableSchema};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

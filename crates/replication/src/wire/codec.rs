@@ -57,7 +57,7 @@ pub fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, WireError>
 ///
 /// # Errors
 /// As [`decode`], except that trailing bytes are allowed.
-pub fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
+pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
     WireError::check_length("a message", bytes.len(), limit)?;
     let [codec, schema, rest @ ..] = bytes else {
         return Err(WireError::truncated("a message", bytes.len(), PREFIX_BYTES));

@@ -53,7 +53,7 @@ pub enum WireError {
 }
 
 impl WireError {
-    pub fn truncated(what: &'static str, found: usize, expected: usize) -> Self {
+    pub(crate) fn truncated(what: &'static str, found: usize, expected: usize) -> Self {
         Self::Truncated { what, found, expected }
     }
 
@@ -64,14 +64,14 @@ impl WireError {
         }
     }
 
-    pub fn check_length(what: &'static str, found: usize, max: usize) -> Result<(), Self> {
+    pub(crate) fn check_length(what: &'static str, found: usize, max: usize) -> Result<(), Self> {
         if found > max {
             return Err(Self::TooLong { what, found, max });
         }
         Ok(())
     }
 
-    pub fn check_version(what: &'static str, found: u8, expected: u8) -> Result<(), Self> {
+    pub(crate) fn check_version(what: &'static str, found: u8, expected: u8) -> Result<(), Self> {
         if found != expected {
             return Err(Self::Version { what, found, expected });
         }

@@ -1,16 +1,15 @@
 //! A step of a resynchronization without its rows, as a batch encodes it.
 
 use bincode::{Decode, Encode};
-use peer_schema::row::change::Key;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_schema::row::{Key, Row};
+use peer_schema::table::SchemaId;
 
 use crate::stream::resync_step::{ComparedChunk, ResyncStep, RowHash, StepContent};
 use crate::stream::transaction_set::TransactionSet;
 use crate::wire::error::WireError;
 
 #[derive(Debug, Encode, Decode)]
-pub struct ResyncHead {
+pub(crate) struct ResyncHead {
     table: u32,
     id: u64,
     salt: u64,
@@ -34,7 +33,7 @@ enum ContentHead {
 }
 
 impl ResyncHead {
-    pub fn new(step: &ResyncStep, length: impl Fn(&Row) -> u32) -> Self {
+    pub(crate) fn new(step: &ResyncStep, length: impl Fn(&Row) -> u32) -> Self {
         let chunk = step.chunk.clone();
         Self {
             table: chunk.table.0,
@@ -60,7 +59,7 @@ impl ResyncHead {
     }
 
     /// `row` takes the next row of the given length from the batch.
-    pub fn into_step(self, row: impl FnMut(u32) -> Result<Row, WireError>) -> Result<ResyncStep, WireError> {
+    pub(crate) fn into_step(self, row: impl FnMut(u32) -> Result<Row, WireError>) -> Result<ResyncStep, WireError> {
         let has_all_sums = !matches!(&self.content, ContentHead::Summary(sums) if sums.len() != self.buckets as usize);
         if self.buckets == 0 || !has_all_sums {
             return Err(WireError::malformed(

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use peer_schema::row::change::Change;
+use peer_schema::row::Change;
 
 use crate::stream::binlog_position::BinlogPosition;
 use crate::stream::item::TxnPart;
@@ -15,7 +15,7 @@ use crate::stream::origin::Origin;
 use crate::stream::transaction_set::{PositionError, SourceId, TransactionId};
 
 #[derive(Debug, Encode, Decode)]
-pub struct GtidHead {
+pub(crate) struct GtidHead {
     source: SourceHead,
     number: u64,
     padding: (u64, u64),
@@ -29,7 +29,7 @@ enum SourceHead {
 }
 
 impl GtidHead {
-    pub fn new(gtid: &TransactionId) -> Self {
+    pub(crate) fn new(gtid: &TransactionId) -> Self {
         let TransactionId { source, number, padding } = gtid.clone();
         let source = match source {
             SourceId::Server { uuid, tag } => SourceHead::Server(uuid, tag),
@@ -40,7 +40,7 @@ impl GtidHead {
     }
 
     /// Validates the GTID. An invalid GTID would be stored in the job's progress and make that progress unreadable.
-    pub fn into_gtid(self) -> Result<TransactionId, PositionError> {
+    pub(crate) fn into_gtid(self) -> Result<TransactionId, PositionError> {
         let Self { source, number, padding } = self;
         let source = match source {
             SourceHead::Server(uuid, tag) => SourceId::Server { uuid, tag },
@@ -53,7 +53,7 @@ impl GtidHead {
 
 /// A transaction or a part of one.
 #[derive(Debug, Encode, Decode)]
-pub struct TxnHead {
+pub(crate) struct TxnHead {
     gtid: GtidHead,
     is_first: bool,
     is_last: bool,
@@ -64,7 +64,7 @@ pub struct TxnHead {
 }
 
 impl TxnHead {
-    pub fn new(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
+    pub(crate) fn new(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
         Self {
             gtid: GtidHead::new(&part.gtid),
             is_first: part.is_first,
@@ -77,7 +77,7 @@ impl TxnHead {
     }
 
     /// Builds the part from this head and its separately decoded changes.
-    pub fn into_part(self, changes: Vec<Change>, prepared: Option<TransactionId>) -> Result<TxnPart, PositionError> {
+    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<TransactionId>) -> Result<TxnPart, PositionError> {
         Ok(TxnPart {
             gtid: self.gtid.into_gtid()?,
             is_first: self.is_first,
@@ -94,7 +94,7 @@ impl TxnHead {
 }
 
 #[derive(Debug, Encode, Decode)]
-pub struct DetailsHead {
+pub(crate) struct DetailsHead {
     server_id: u32,
     thread: u32,
     xid: Option<u64>,
@@ -109,7 +109,7 @@ struct StatementHead {
 }
 
 impl DetailsHead {
-    pub fn new(details: &LogDetails) -> Self {
+    pub(crate) fn new(details: &LogDetails) -> Self {
         let statement = |places: &[RowLocation]| StatementHead {
             query: places[0].query.as_deref().map(str::to_owned),
             rows: places.iter().map(|place| (place.offset, place.row)).collect(),
@@ -122,7 +122,7 @@ impl DetailsHead {
         }
     }
 
-    pub fn into_details(self) -> LogDetails {
+    pub(crate) fn into_details(self) -> LogDetails {
         let places = self.statements.into_iter().flat_map(|statement| {
             let query: Option<Arc<str>> = statement.query.map(Arc::from);
             statement.rows.into_iter().map(move |(offset, row)| RowLocation {
@@ -144,7 +144,7 @@ impl DetailsHead {
 
 /// A change: its table and the lengths of its rows.
 #[derive(Debug, Encode, Decode)]
-pub enum ChangeHead {
+pub(crate) enum ChangeHead {
     Insert {
         table: u32,
         after: u32,
@@ -183,7 +183,7 @@ pub enum ChangeHead {
 
 /// A partial row image: the bitmap of the columns present, and the length of the row.
 #[derive(Debug, Encode, Decode)]
-pub struct ImageHead {
+pub(crate) struct ImageHead {
     pub present: Vec<u8>,
     pub row: u32,
 }

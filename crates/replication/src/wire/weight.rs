@@ -2,8 +2,7 @@
 //!
 //! `batch` does the encoding. For the size of a change in memory, see `Change::memory_bytes`.
 
-use peer_schema::row::change::{Change, Key};
-use peer_schema::row::layout::Row;
+use peer_schema::row::{Change, Key, Row};
 
 use crate::stream::catalog::Catalog;
 use crate::stream::item::Item;
@@ -98,18 +97,18 @@ fn details_bytes(details: &LogDetails) -> usize {
     DETAILS_BYTES + statements.sum::<usize>()
 }
 
-fn schema_bytes(table: &peer_schema::table::schema::TableSchema) -> usize {
+fn schema_bytes(table: &peer_schema::table::TableSchema) -> usize {
     serde_json::to_string(table).map_or(DATA_BYTES_MAX, |json| json.len())
 }
 
-pub fn ddl_json(ddl: &Ddl) -> String {
+pub(crate) fn ddl_json(ddl: &Ddl) -> String {
     serde_json::to_string(ddl).expect("a schema change has only text keys")
 }
 
-pub fn catalog_json(catalog: &Catalog) -> String {
+pub(crate) fn catalog_json(catalog: &Catalog) -> String {
     serde_json::to_string(catalog).expect("a catalog has only text and number keys")
 }
 
-pub fn scope_json(change: &ScopeChange) -> String {
+pub(crate) fn scope_json(change: &ScopeChange) -> String {
     serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }

@@ -9,7 +9,7 @@ use crate::sql::name::is_same_name;
 
 /// The indexes and constraints that a statement adds.
 #[derive(Default)]
-pub struct Additions {
+pub(crate) struct Additions {
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
     pub checks: Vec<CheckConstraint>,
@@ -19,7 +19,7 @@ pub struct Additions {
 impl Additions {
     /// Parses an index or a constraint. Returns false if a column is next instead. `table` is the table before the statement, which
     /// decides MariaDB's `IF NOT EXISTS`.
-    pub fn parse(&mut self, cursor: &mut Cursor<'_>, table: &TableDefinition) -> Result<bool> {
+    pub(crate) fn parse(&mut self, cursor: &mut Cursor<'_>, table: &TableDefinition) -> Result<bool> {
         let has_keyword = cursor.eat("constraint");
         let mut is_optional = has_keyword && cursor.eat("if not exists");
         let has_symbol = has_keyword && !cursor.is_at("primary|unique|foreign|check");
@@ -70,7 +70,7 @@ impl Additions {
     }
 
     /// Adds a foreign key, and the index that the server creates for it unless another index can serve it.
-    pub fn add_foreign_key(&mut self, key: ForeignKey, index_name: String) {
+    pub(crate) fn add_foreign_key(&mut self, key: ForeignKey, index_name: String) {
         self.indexes.push(Index {
             name: index_name,
             origin: IndexOrigin::ForeignKey,
@@ -80,7 +80,7 @@ impl Additions {
     }
 
     /// Appends `added`. If `existing` is given, an element is skipped if its name is taken there or here.
-    pub fn extend(&mut self, mut added: Self, existing: Option<&TableDefinition>) {
+    pub(crate) fn extend(&mut self, mut added: Self, existing: Option<&TableDefinition>) {
         if let Some(table) = existing {
             // An unnamed index is identified by its first column.
             let name = |index: &Index| {

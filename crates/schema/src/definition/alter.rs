@@ -70,7 +70,7 @@ enum Position {
     After(String),
 }
 
-pub struct AlterClauses<'a> {
+pub(crate) struct AlterClauses<'a> {
     context: StatementContext<'a>,
     before: &'a TableDefinition,
     /// The result so far. Clauses that refer to old names are applied as they are parsed, so it has the old column names.
@@ -123,7 +123,7 @@ impl<'a> AlterClauses<'a> {
         })
     }
 
-    pub fn create(cursor: &mut Cursor<'_>, context: StatementContext<'_>) -> Result<TableDefinition> {
+    pub(crate) fn create(cursor: &mut Cursor<'_>, context: StatementContext<'_>) -> Result<TableDefinition> {
         cursor.skip_statement_settings();
         cursor.expect("create")?;
         cursor.eat("or replace");
@@ -150,7 +150,7 @@ impl<'a> AlterClauses<'a> {
         Ok(alteration.finish(cursor.is_printed)?.0)
     }
 
-    pub fn alter(
+    pub(crate) fn alter(
         before: &'a TableDefinition,
         cursor: &mut Cursor<'_>,
         context: StatementContext<'a>,

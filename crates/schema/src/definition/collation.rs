@@ -107,13 +107,13 @@ impl SqlCollation {
         Ok(collation)
     }
 
-    pub fn numbered(id: u16) -> Result<Self> {
+    pub(crate) fn numbered(id: u16) -> Result<Self> {
         let name = collation_name(id).map(Self);
         name.ok_or_else(|| Unsupported(format!("the unknown collation number {id}")))
     }
 
     /// Returns the default collation of a character set. `overrides` is `DdlSession::default_collations`.
-    pub fn default_of(charset: &str, overrides: &[u16]) -> Result<Self> {
+    pub(crate) fn default_of(charset: &str, overrides: &[u16]) -> Result<Self> {
         let charset = if charset == "utf8" { "utf8mb3" } else { charset };
         let overrides: Vec<Self> = overrides.iter().map(|id| Self::numbered(*id)).collect::<Result<_>>()?;
         let mut defaults = overrides.iter().chain(DEFAULTS.iter());
@@ -122,7 +122,7 @@ impl SqlCollation {
     }
 
     /// Returns the session's `collation_connection`, or at least a collation of its character set; `None` if that is unknown.
-    pub fn of_connection(session: &DdlSession) -> Option<Self> {
+    pub(crate) fn of_connection(session: &DdlSession) -> Option<Self> {
         Self::with_charset_of(session.collations.map_or(255, |ids| ids[1]))
     }
 
@@ -138,7 +138,7 @@ impl SqlCollation {
         }
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.0
     }
 
@@ -181,12 +181,12 @@ impl SqlCollation {
     }
 
     /// Whether comparisons ignore trailing spaces.
-    pub fn pads(&self) -> bool {
+    pub(crate) fn pads(&self) -> bool {
         !self.0.split('_').any(|part| matches!(part, "nopad" | "0900" | "binary"))
     }
 
     /// Returns the collation that the BINARY attribute selects.
-    pub fn to_bin(&self) -> Self {
+    pub(crate) fn to_bin(&self) -> Self {
         if self.is_binary() {
             self.clone()
         } else {
@@ -204,7 +204,7 @@ impl SqlCollation {
     }
 
     /// Whether the character set is known to contain every character of `text`. The server replaces other characters with `?`.
-    pub fn can_encode(&self, text: &str) -> bool {
+    pub(crate) fn can_encode(&self, text: &str) -> bool {
         match self.charset() {
             "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" | "binary" => true,
             "utf8mb3" | "ucs2" => text.chars().all(|character| character.len_utf8() < 4),
@@ -213,7 +213,7 @@ impl SqlCollation {
     }
 
     /// Returns the bytes of `text` in this character set; `None` if they are not known.
-    pub fn encode(&self, text: &str) -> Option<Vec<u8>> {
+    pub(crate) fn encode(&self, text: &str) -> Option<Vec<u8>> {
         if self.is_utf8() || self.is_binary() || text.is_ascii() && !self.is_wide() {
             return Some(text.into());
         }
@@ -225,7 +225,7 @@ impl SqlCollation {
     }
 
     /// Returns the text that these bytes represent in this character set; `None` if it is not known.
-    pub fn decode(&self, bytes: &[u8]) -> Option<String> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Option<String> {
         let is_plain = self.is_utf8() || self.is_binary() || bytes.is_ascii() && !self.is_wide();
         if is_plain {
             return String::from_utf8(bytes.into()).ok();
@@ -260,14 +260,14 @@ impl SqlCollation {
 
 /// The CHARACTER SET and COLLATE clauses of a column, a table or a schema.
 #[derive(Clone, Debug, Default)]
-pub struct CharsetClause {
+pub(crate) struct CharsetClause {
     pub charset: Option<String>,
     pub collate: Option<String>,
 }
 
 impl CharsetClause {
     /// Parses one `CHARACTER SET` or `COLLATE` clause. Returns false if neither is next.
-    pub fn parse_option(&mut self, cursor: &mut Cursor<'_>) -> Result<bool> {
+    pub(crate) fn parse_option(&mut self, cursor: &mut Cursor<'_>) -> Result<bool> {
         if cursor.eat("character|char set") || cursor.eat("charset") {
             self.charset = Some(cursor.value()?.to_ascii_lowercase());
             // In MySQL 5.7, the last of the two clauses decides.
@@ -280,13 +280,13 @@ impl CharsetClause {
         Ok(true)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.charset.is_none() && self.collate.is_none()
     }
 
     /// Returns the selected collation. `inherited` is that of the enclosing table or schema, and `overrides` is
     /// `DdlSession::default_collations`.
-    pub fn resolve(&self, inherited: &SqlCollation, overrides: &[u16]) -> Result<SqlCollation> {
+    pub(crate) fn resolve(&self, inherited: &SqlCollation, overrides: &[u16]) -> Result<SqlCollation> {
         let charset = self.charset.as_deref().filter(|charset| *charset != "default");
         match (self.collate.as_deref(), charset) {
             (None, None) => Ok(inherited.clone()),

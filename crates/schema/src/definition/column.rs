@@ -11,7 +11,7 @@ use crate::definition::session::DdlSession;
 use crate::definition::{Result, Unsupported, unsupported};
 use crate::sql::name::quoted;
 
-pub const CLOCK: &str = "current_timestamp|now|localtime|localtimestamp";
+pub(crate) const CLOCK: &str = "current_timestamp|now|localtime|localtimestamp";
 
 /// Outside strict mode, a larger VARCHAR becomes a TEXT type. MariaDB's limit is three bytes lower.
 const VARCHAR_BYTES_MAX: u32 = 65_535;
@@ -57,7 +57,7 @@ pub struct ColumnDefinition {
 }
 
 impl ColumnDefault {
-    pub fn parse(cursor: &mut Cursor<'_>, data_type: &DataType) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>, data_type: &DataType) -> Result<Self> {
         let is_mariadb = cursor.session.server.is_mariadb();
         // MariaDB ignores parentheses around a constant or the clock.
         if is_mariadb && (cursor.is_at(&format!("( {CLOCK}|null )")) || cursor.is_at(&format!("( {CLOCK} ( ) )"))) {
@@ -103,7 +103,7 @@ impl ColumnDefault {
 
 impl ColumnDefinition {
     /// Returns a nullable column without any attribute.
-    pub fn new(name: String, data_type: DataType) -> Self {
+    pub(crate) fn new(name: String, data_type: DataType) -> Self {
         Self {
             name,
             data_type,
@@ -145,7 +145,7 @@ impl ColumnDefinition {
         }
     }
 
-    pub fn character_bytes_max(&self) -> u32 {
+    pub(crate) fn character_bytes_max(&self) -> u32 {
         self.collation.as_ref().map_or(1, SqlCollation::character_bytes_max)
     }
 
@@ -156,7 +156,7 @@ impl ColumnDefinition {
         }
     }
 
-    pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
         let default = match &self.default {
             Some(ColumnDefault::Expression(expression)) => Some(expression),
             _ => None,
@@ -165,7 +165,7 @@ impl ColumnDefinition {
         generated.chain(default).chain(&self.check)
     }
 
-    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
+    pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
         let default = match &mut self.default {
             Some(ColumnDefault::Expression(expression)) => Some(expression),
             _ => None,
@@ -175,7 +175,12 @@ impl ColumnDefinition {
     }
 
     /// Sets the collation, and applies the rules of the type that depend on it.
-    pub fn set_collation(&mut self, collation: SqlCollation, text_length: Option<u32>, session: &DdlSession) -> Result<()> {
+    pub(crate) fn set_collation(
+        &mut self,
+        collation: SqlCollation,
+        text_length: Option<u32>,
+        session: &DdlSession,
+    ) -> Result<()> {
         let bytes_max = VARCHAR_BYTES_MAX - if session.server.is_mariadb() { 3 } else { 0 };
         match (&mut self.data_type, text_length) {
             (DataType::VarChar(length), _) if length.saturating_mul(collation.character_bytes_max()) > bytes_max => {
@@ -200,7 +205,7 @@ impl ColumnDefinition {
     }
 
     /// Fails if the server may have replaced a character of a label with `?`.
-    pub fn check_labels(&self) -> Result<()> {
+    pub(crate) fn check_labels(&self) -> Result<()> {
         let is_kept = |label: &Literal| match (label, &self.collation) {
             (Literal::Text(text), Some(collation)) => collation.can_encode(text),
             _ => true,
@@ -220,7 +225,7 @@ impl ColumnDefinition {
     }
 
     /// Turns a JSON column into what MariaDB means by JSON.
-    pub fn store_json_as_text(&mut self) {
+    pub(crate) fn store_json_as_text(&mut self) {
         self.data_type = DataType::Text(4);
         self.collation = SqlCollation::named("utf8mb4_bin").ok();
         self.states_collation = true;
@@ -229,7 +234,7 @@ impl ColumnDefinition {
     }
 
     /// Sets the default as the server stores it.
-    pub fn set_default(&mut self, default: Option<ColumnDefault>, session: &DdlSession) -> Result<()> {
+    pub(crate) fn set_default(&mut self, default: Option<ColumnDefault>, session: &DdlSession) -> Result<()> {
         self.default = match default {
             _ if self.generated.is_some() || self.is_auto_increment => None,
             Some(ColumnDefault::Null) if !self.is_nullable => None,
@@ -246,7 +251,7 @@ impl ColumnDefinition {
     }
 
     /// Applies CONVERT TO CHARACTER SET. A TEXT column widens to hold the same number of characters.
-    pub fn convert(&mut self, new: &SqlCollation, session: &DdlSession) -> Result<()> {
+    pub(crate) fn convert(&mut self, new: &SqlCollation, session: &DdlSession) -> Result<()> {
         let Some(old) = self.collation.clone().filter(|old| !old.is_binary()) else {
             return Ok(());
         };
@@ -272,7 +277,7 @@ impl ColumnDefinition {
 
     /// Applies the defaults that a TIMESTAMP column gets when `explicit_defaults_for_timestamp` is off.
     /// `is_defined` says whether the statement defines the column.
-    pub fn add_legacy_default(&mut self, is_first: bool, is_defined: bool) -> Result<()> {
+    pub(crate) fn add_legacy_default(&mut self, is_first: bool, is_defined: bool) -> Result<()> {
         if self.is_nullable || self.generated.is_some() || self.default.is_some() {
             return Ok(());
         }
@@ -322,7 +327,7 @@ impl ColumnDefinition {
     }
 
     /// Returns the text after `DEFAULT`.
-    pub fn default_sql(&self) -> Option<String> {
+    pub(crate) fn default_sql(&self) -> Option<String> {
         Some(match self.default.as_ref()? {
             ColumnDefault::Null => "NULL".into(),
             ColumnDefault::Literal(Literal::Bytes(bytes)) if matches!(self.data_type, DataType::Bit(_)) => {
@@ -340,7 +345,7 @@ impl ColumnDefinition {
     }
 
     /// Returns the definition after the column's name, in a table with the default collation `table`.
-    pub fn attributes_sql(&self, table: &SqlCollation, family: Family) -> String {
+    pub(crate) fn attributes_sql(&self, table: &SqlCollation, family: Family) -> String {
         let is_binary_type = self.is_binary() && self.data_type.labels().is_empty();
         let collation = self
             .collation
@@ -390,7 +395,7 @@ impl ColumnDefinition {
         format!("{}{}{}", words.join(" "), self.options.sql(' '), check.unwrap_or_default())
     }
 
-    pub fn sql(&self, table: &SqlCollation, family: Family) -> String {
+    pub(crate) fn sql(&self, table: &SqlCollation, family: Family) -> String {
         format!("{} {}", quoted(&self.name), self.attributes_sql(table, family))
     }
 }
@@ -398,7 +403,7 @@ impl ColumnDefinition {
 /// The columns that transforms add or change.
 impl ColumnDefinition {
     /// Returns a NOT NULL column that compares text exactly, apart from trailing spaces.
-    pub fn text(name: &str, chars: u32) -> Self {
+    pub(crate) fn text(name: &str, chars: u32) -> Self {
         Self {
             collation: SqlCollation::named("utf8mb4_bin").ok(),
             states_collation: true,
@@ -408,7 +413,7 @@ impl ColumnDefinition {
     }
 
     /// Returns a BIGINT NOT NULL column.
-    pub fn integer(name: &str) -> Self {
+    pub(crate) fn integer(name: &str) -> Self {
         let data_type = DataType::Int {
             bytes: 8,
             width: None,
@@ -429,7 +434,7 @@ impl ColumnDefinition {
     }
 
     /// Returns a nullable TIMESTAMP(6) column.
-    pub fn timestamp(name: &str) -> Self {
+    pub(crate) fn timestamp(name: &str) -> Self {
         Self {
             default: Some(ColumnDefault::Null),
             ..Self::new(name.to_owned(), DataType::Timestamp(6))

@@ -12,7 +12,7 @@ use crate::definition::index::{Index, IndexKind};
 use crate::definition::session::DdlSession;
 
 /// A column as a statement declares it. Its collation can depend on clauses that follow it.
-pub struct ColumnClause {
+pub(crate) struct ColumnClause {
     pub column: ColumnDefinition,
     /// The `n` of `TEXT(n)`.
     pub text_length: Option<u32>,
@@ -23,7 +23,7 @@ pub struct ColumnClause {
 
 impl ColumnClause {
     /// Parses a column. Its inline keys and constraints are appended to `additions`.
-    pub fn parse(cursor: &mut Cursor<'_>, additions: &mut Additions) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>, additions: &mut Additions) -> Result<Self> {
         let name = cursor.column_name()?;
         let is_serial = cursor.is_at("serial");
         let declared = TypeClause::parse(cursor)?;
@@ -138,7 +138,7 @@ impl ColumnClause {
 
     /// Resolves the column's collation and returns its definition. `conversion` is the collation set by a CONVERT TO in the
     /// same statement, and overrides the column's own character set.
-    pub fn resolve(
+    pub(crate) fn resolve(
         self,
         table: &SqlCollation,
         conversion: Option<&SqlCollation>,

@@ -289,7 +289,7 @@ pub fn column_likeness(own: &ColumnDefinition, other: &ColumnDefinition) -> Like
 }
 
 /// Returns the column's default, with a constant expression as the value that it gives. No default counts as NULL.
-pub fn plain_default(column: &ColumnDefinition) -> ColumnDefault {
+pub(crate) fn plain_default(column: &ColumnDefinition) -> ColumnDefault {
     let default = column.default.clone().unwrap_or(ColumnDefault::Null);
     let ColumnDefault::Expression(expression) = &default else {
         return default;
@@ -321,7 +321,7 @@ fn literal_likeness(own: &Literal, other: &Literal, data_type: &DataType) -> Lik
 }
 
 /// Two expressions are certainly different if they use other columns, or have the same shape with other constants or operators.
-pub fn expression_likeness(own: &Expression, other: &Expression) -> Likeness {
+pub(crate) fn expression_likeness(own: &Expression, other: &Expression) -> Likeness {
     let columns = |expression: &Expression| expression.columns().map(str::to_lowercase).collect::<BTreeSet<_>>();
     let (own_form, other_form) = (own.normal_form(), other.normal_form());
     if columns(own) != columns(other) {

@@ -42,7 +42,7 @@ pub struct ForeignKey {
 
 impl ForeignKey {
     /// Parses the REFERENCES clause. An unqualified parent gets an empty schema, for the caller to fill in.
-    pub fn parse(cursor: &mut Cursor<'_>, name: String, columns: Vec<String>) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>, name: String, columns: Vec<String>) -> Result<Self> {
         cursor.expect("references")?;
         let parent = cursor.table_name("")?;
         let parent_columns = if cursor.is_at("(") {
@@ -124,7 +124,7 @@ pub struct CheckConstraint {
 }
 
 impl CheckConstraint {
-    pub fn parse(cursor: &mut Cursor<'_>, name: String) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>, name: String) -> Result<Self> {
         cursor.expect("check")?;
         Ok(Self {
             name,
@@ -148,7 +148,7 @@ pub struct Period {
 }
 
 impl Period {
-    pub fn sql(&self) -> String {
+    pub(crate) fn sql(&self) -> String {
         format!("PERIOD FOR {} ({})", quoted(&self.name), quoted_list(&self.columns))
     }
 }
@@ -161,7 +161,7 @@ fn quoted_list(names: &[String]) -> String {
 const NAME_MAX: usize = 64;
 
 /// Returns a name for a check of this table that is unique in the schema.
-pub fn check_name(table: &str, suffix: &str) -> String {
+pub(crate) fn check_name(table: &str, suffix: &str) -> String {
     let whole = format!("{table}_chk_{suffix}");
     if whole.chars().count() <= NAME_MAX {
         whole

@@ -43,13 +43,13 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the source text of a token, including its quotes; empty past the end.
-    pub fn peek(&self, ahead: usize) -> &str {
+    pub(crate) fn peek(&self, ahead: usize) -> &str {
         let token = self.tokens.get(self.at + ahead);
         token.map_or("", |(_, span)| &self.text[span.clone()])
     }
 
     /// Returns the source text from the next token on.
-    pub fn rest(&self) -> &str {
+    pub(crate) fn rest(&self) -> &str {
         self.tokens.get(self.at).map_or("", |(_, span)| &self.text[span.start..])
     }
 
@@ -86,7 +86,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes the first of these patterns that matches, and returns its value.
-    pub fn choice<T: Copy>(&mut self, choices: &[(&str, T)]) -> Option<T> {
+    pub(crate) fn choice<T: Copy>(&mut self, choices: &[(&str, T)]) -> Option<T> {
         choices.iter().find(|(pattern, _)| self.eat(pattern)).map(|(_, value)| *value)
     }
 
@@ -114,7 +114,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    pub fn is_at_word(&self) -> bool {
+    pub(crate) fn is_at_word(&self) -> bool {
         matches!(self.tokens.get(self.at), Some((SqlToken::Word(_), _)))
     }
 
@@ -128,7 +128,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes the name of a column. MySQL 5.7 and MariaDB let a statement qualify it with its table.
-    pub fn column_name(&mut self) -> Result<String> {
+    pub(crate) fn column_name(&mut self) -> Result<String> {
         self.eat(".");
         let mut name = self.name()?;
         while self.eat(".") {
@@ -162,11 +162,11 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    pub fn is_at_string(&self) -> bool {
+    pub(crate) fn is_at_string(&self) -> bool {
         self.peek(0).starts_with('\'') || self.peek(0).starts_with('"') && !self.session.parse_mode().has_ansi_quotes()
     }
 
-    pub fn string(&mut self) -> Result<String> {
+    pub(crate) fn string(&mut self) -> Result<String> {
         if !self.is_at_string() {
             return Err(self.unexpected());
         }
@@ -183,7 +183,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes an unsigned number, which the lexer splits at the decimal point and at the sign of an exponent.
-    pub fn number(&mut self) -> Option<String> {
+    pub(crate) fn number(&mut self) -> Option<String> {
         let start = self.tokens.get(self.at)?.1.start;
         let number = NUMBER.find(self.rest())?.as_str().to_ascii_lowercase();
         let end = start + number.len();
@@ -192,7 +192,7 @@ impl<'a> Cursor<'a> {
         Some(number)
     }
 
-    pub fn integer<T: std::str::FromStr>(&mut self) -> Result<T> {
+    pub(crate) fn integer<T: std::str::FromStr>(&mut self) -> Result<T> {
         let number = self.peek(0).parse().map_err(|_| self.unexpected())?;
         self.at += 1;
         Ok(number)
@@ -216,7 +216,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses `[=] value`, where the value is an identifier or a string.
-    pub fn value(&mut self) -> Result<String> {
+    pub(crate) fn value(&mut self) -> Result<String> {
         self.eat("=");
         if self.is_at_string() { self.string() } else { self.name() }
     }
@@ -231,14 +231,14 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses `(item, …)`.
-    pub fn list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+    pub(crate) fn list<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         self.expect("(")?;
         let items = self.separated(item)?;
         self.expect(")").map(|()| items)
     }
 
     /// Parses an optional list of integers in parentheses.
-    pub fn arguments(&mut self) -> Result<Vec<u32>> {
+    pub(crate) fn arguments(&mut self) -> Result<Vec<u32>> {
         if self.eat("( )") || !self.is_at("(") {
             return Ok(Vec::new());
         }
@@ -247,7 +247,7 @@ impl<'a> Cursor<'a> {
 }
 
 /// Returns the content of a string literal, given with its quotes.
-pub fn unescaped(literal: &str, has_escapes: bool) -> String {
+pub(crate) fn unescaped(literal: &str, has_escapes: bool) -> String {
     let mut characters = literal.chars();
     let quote = characters.next();
     let mut text = String::new();

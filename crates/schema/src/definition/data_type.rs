@@ -106,7 +106,7 @@ pub enum DataType {
 }
 
 /// A data type as a statement declares it.
-pub struct TypeClause {
+pub(crate) struct TypeClause {
     pub data_type: DataType,
     /// The character set that the type's name implies.
     pub charset: Option<&'static str>,
@@ -115,7 +115,7 @@ pub struct TypeClause {
 }
 
 impl TypeClause {
-    pub fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
         let is_national = cursor.eat("national") || cursor.is_at("nchar|nvarchar");
         let is_binary = cursor.is_at("binary|varbinary|tinyblob|blob|mediumblob|longblob") || cursor.is_at("long varbinary");
         let name = match cursor.choice(&SYNONYMS) {
@@ -214,18 +214,18 @@ fn other(name: &str, arguments: &[u32], sign: Sign) -> Option<DataType> {
     })
 }
 
-pub fn text_bytes_max(length_bytes: u8) -> u32 {
+pub(crate) fn text_bytes_max(length_bytes: u8) -> u32 {
     u32::MAX >> (32 - 8 * length_bytes)
 }
 
 impl DataType {
     /// Returns the smallest TEXT type that holds this many characters.
-    pub fn text_for(length: u32, collation: &SqlCollation) -> Self {
+    pub(crate) fn text_for(length: u32, collation: &SqlCollation) -> Self {
         let bytes = length.saturating_mul(collation.character_bytes_max());
         Self::Text((1..4).find(|size| bytes <= text_bytes_max(*size)).unwrap_or(4))
     }
 
-    pub fn has_charset(&self) -> bool {
+    pub(crate) fn has_charset(&self) -> bool {
         matches!(
             self,
             Self::Char(_) | Self::VarChar(_) | Self::Text(_) | Self::Enum(_) | Self::Set(_)
@@ -233,11 +233,11 @@ impl DataType {
     }
 
     /// Whether MySQL accepts only an expression as the default of this type.
-    pub fn is_blob(&self) -> bool {
+    pub(crate) fn is_blob(&self) -> bool {
         matches!(self, Self::Text(_) | Self::Json | Self::Geometry(_) | Self::Vector(_))
     }
 
-    pub fn is_timestamp(&self) -> bool {
+    pub(crate) fn is_timestamp(&self) -> bool {
         matches!(self, Self::Timestamp(_))
     }
 
@@ -256,7 +256,7 @@ impl DataType {
     }
 
     /// Returns the length of the BINARY type that has the same encoding as one of MariaDB's own types.
-    pub fn binary_length(&self) -> Option<u32> {
+    pub(crate) fn binary_length(&self) -> Option<u32> {
         match self {
             Self::Uuid | Self::Inet6 => Some(16),
             Self::Inet4 => Some(4),
@@ -340,7 +340,7 @@ impl DataType {
     }
 
     /// Returns the whole type, such as `decimal(6,2) unsigned`.
-    pub fn sql(&self, is_binary: bool) -> String {
+    pub(crate) fn sql(&self, is_binary: bool) -> String {
         let numbers = self.arguments().into_iter().map(|number| number.to_string());
         let arguments = numbers.chain(self.labels().iter().map(Literal::to_string)).join(",");
         let arguments = if arguments.is_empty() {

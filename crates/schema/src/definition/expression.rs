@@ -98,7 +98,7 @@ pub enum Term {
 pub struct Expression(pub Vec<Term>);
 
 /// Whether a space-separated list contains the word.
-pub fn is_among(word: &str, list: &str) -> bool {
+pub(crate) fn is_among(word: &str, list: &str) -> bool {
     list.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
@@ -160,22 +160,22 @@ fn write_terms(terms: &[Term], f: &mut fmt::Formatter<'_>) -> fmt::Result {
 /// Parsing.
 impl Expression {
     /// Parses `( … )`. Unquoted column names are identified later, by `bind`.
-    pub fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
         parse_group(cursor, 0).map(Self)
     }
 
     /// Parses a column, a constant or a function call, which MariaDB accepts as a default without parentheses.
-    pub fn parse_operand(cursor: &mut Cursor<'_>) -> Result<Self> {
+    pub(crate) fn parse_operand(cursor: &mut Cursor<'_>) -> Result<Self> {
         parse_operand(cursor, 0).map(Self)
     }
 
     /// Identifies the unquoted column names, and gives all columns the spelling in `columns`.
-    pub fn bind(&mut self, columns: &[String]) {
+    pub(crate) fn bind(&mut self, columns: &[String]) {
         bind_terms(&mut self.0, columns, "");
     }
 
     /// Replaces `UNIX_TIMESTAMP` of a literal with its value, so that the expression means the same in every time zone.
-    pub fn resolve_unix_time(&mut self, session: &DdlSession) -> Result<()> {
+    pub(crate) fn resolve_unix_time(&mut self, session: &DdlSession) -> Result<()> {
         rewrite(&mut self.0, &|terms| match terms {
             [Term::Word(name), Term::Group(arguments), ..] if is_among(name, "unix_timestamp") => match &arguments[..] {
                 [Term::Value(_, literal)] => Some((
@@ -360,21 +360,21 @@ fn rewrite(terms: &mut Vec<Term>, rule: &impl Fn(&[Term]) -> Option<(usize, Vec<
 
 /// Inspection and rewriting.
 impl Expression {
-    pub fn literal(literal: Literal) -> Self {
+    pub(crate) fn literal(literal: Literal) -> Self {
         Self(vec![Term::Value(None, literal)])
     }
 
-    pub fn column(name: &str) -> Self {
+    pub(crate) fn column(name: &str) -> Self {
         Self(vec![Term::Column(name.into())])
     }
 
     /// Returns a call of `function` with this expression as its arguments.
-    pub fn passed_to(self, function: &str) -> Self {
+    pub(crate) fn passed_to(self, function: &str) -> Self {
         Self(Term::call(function, self.0).into())
     }
 
     /// Returns the value if the expression is a single literal.
-    pub fn as_literal(&self) -> Option<Literal> {
+    pub(crate) fn as_literal(&self) -> Option<Literal> {
         match unwrapped(&self.0) {
             [Term::Value(None, literal)] => Some(literal.clone()),
             [Term::Value(Some(charset), literal)] => charset.decode(literal.bytes()?).map(Literal::Text),
@@ -387,7 +387,7 @@ impl Expression {
     }
 
     /// Returns the terms at every depth.
-    pub fn terms(&self) -> impl Iterator<Item = &Term> {
+    pub(crate) fn terms(&self) -> impl Iterator<Item = &Term> {
         let mut stack: Vec<&Term> = self.0.iter().rev().collect();
         std::iter::from_fn(move || {
             let term = stack.pop()?;
@@ -405,7 +405,7 @@ impl Expression {
         })
     }
 
-    pub fn sequences(&self) -> impl Iterator<Item = &TableName> {
+    pub(crate) fn sequences(&self) -> impl Iterator<Item = &TableName> {
         self.terms().filter_map(|term| match term {
             Term::Sequence(name) => Some(name),
             _ => None,
@@ -413,26 +413,26 @@ impl Expression {
     }
 
     /// Whether the expression converts between a Unix time and a local time.
-    pub fn converts_time(&self) -> bool {
+    pub(crate) fn converts_time(&self) -> bool {
         self.terms()
             .any(|term| is_among(term.keyword(), "unix_timestamp from_unixtime"))
     }
 
     /// Whether the value can depend on more than the types and values of the operands: on a default, or on the check by which
     /// MariaDB tells a JSON column from a string when it inserts one into a document.
-    pub fn reads_column_attributes(&self) -> bool {
+    pub(crate) fn reads_column_attributes(&self) -> bool {
         let words = "default json_array json_object json_set json_insert json_replace json_array_append json_array_insert";
         self.terms().any(|term| is_among(term.keyword(), words))
     }
 
     /// Whether every keyword, function and operator is in one of these space-separated lists.
-    pub fn uses_only(&self, lists: &[&str]) -> bool {
+    pub(crate) fn uses_only(&self, lists: &[&str]) -> bool {
         let mut keywords = self.terms().map(Term::keyword).filter(|word| !word.is_empty());
         keywords.all(|word| lists.iter().any(|list| is_among(word, list)))
     }
 
     /// Renames the columns for which `new_name` returns a name.
-    pub fn rename_columns(&mut self, new_name: &impl Fn(&str) -> Option<String>) {
+    pub(crate) fn rename_columns(&mut self, new_name: &impl Fn(&str) -> Option<String>) {
         rewrite(&mut self.0, &|terms| match &terms[0] {
             Term::Column(name) => Some((1, vec![Term::Column(new_name(name)?)])),
             _ => None,
@@ -440,7 +440,7 @@ impl Expression {
     }
 
     /// Replaces the collations and functions that `server` has under other names.
-    pub fn adapt_to(&mut self, server: ServerVersion) {
+    pub(crate) fn adapt_to(&mut self, server: ServerVersion) {
         rewrite(&mut self.0, &|terms| match terms {
             [Term::Word(keyword), Term::Word(name), ..] if keyword == "collate" => {
                 let nearest = SqlCollation::named(name).ok()?.nearest_on(server);
@@ -470,7 +470,7 @@ impl Expression {
 
     /// Returns a sequence of tokens that does not depend on redundant parentheses, synonyms or introducers. Two expressions with
     /// the same normal form have the same meaning, but the converse does not hold.
-    pub fn normal_form(&self) -> Vec<Term> {
+    pub(crate) fn normal_form(&self) -> Vec<Term> {
         let mut expression = self.clone();
         expression.adapt_to(ServerVersion::mysql(50_700));
         rewrite(&mut expression.0, &as_operation);

@@ -63,7 +63,7 @@ pub enum KeyValue {
 }
 
 impl Index {
-    pub fn on(kind: IndexKind, columns: &[String]) -> Self {
+    pub(crate) fn on(kind: IndexKind, columns: &[String]) -> Self {
         let part = |column: &String| KeyPart {
             key: KeyValue::Column(column.clone()),
             prefix: None,
@@ -84,7 +84,7 @@ impl Index {
     }
 
     /// Consumes the keywords that begin an index. Returns `None` if there are none.
-    pub fn parse_kind(cursor: &mut Cursor<'_>) -> Option<IndexKind> {
+    pub(crate) fn parse_kind(cursor: &mut Cursor<'_>) -> Option<IndexKind> {
         let kind = cursor.choice(&[
             ("primary", IndexKind::Primary),
             ("unique", IndexKind::Unique),
@@ -99,7 +99,7 @@ impl Index {
     }
 
     /// Parses everything after the keywords, including the ON clause of CREATE INDEX. `symbol` is the name after CONSTRAINT.
-    pub fn parse(cursor: &mut Cursor<'_>, kind: IndexKind, symbol: String) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>, kind: IndexKind, symbol: String) -> Result<Self> {
         let mut index = Self::on(kind, &[]);
         let name = if cursor.is_at("(|using") { symbol } else { cursor.name()? };
         if kind != IndexKind::Primary {
@@ -160,13 +160,13 @@ impl Index {
     }
 
     /// Whether `server` needs no implicit index beside this one. MySQL wants one beside a descending index.
-    pub fn replaces(&self, implicit: &Self, server: ServerVersion) -> bool {
+    pub(crate) fn replaces(&self, implicit: &Self, server: ServerVersion) -> bool {
         let is_ascending = self.parts.iter().take(implicit.parts.len()).all(|part| !part.is_descending);
         self.serves(implicit.columns()) && (is_ascending || server.is_mariadb())
     }
 
     /// Whether the index is larger than `bytes_max`, or has a TEXT or BLOB without a prefix. Only strings are counted.
-    pub fn is_too_long(&self, columns: &[ColumnDefinition], bytes_max: u32) -> bool {
+    pub(crate) fn is_too_long(&self, columns: &[ColumnDefinition], bytes_max: u32) -> bool {
         let bytes = |part: &KeyPart| {
             let column = columns.iter().find(|column| Some(column.name.as_str()) == part.column())?;
             let whole = if column.data_type.is_blob() {
@@ -181,7 +181,7 @@ impl Index {
 
     /// Gives the columns the table's spelling, and adjusts the index as `server` does. `bytes_max` is the largest key part that the
     /// table's engine allows.
-    pub fn bind(&mut self, columns: &mut [ColumnDefinition], bytes_max: u32, server: ServerVersion) -> Result<()> {
+    pub(crate) fn bind(&mut self, columns: &mut [ColumnDefinition], bytes_max: u32, server: ServerVersion) -> Result<()> {
         for part in &mut self.parts {
             part.is_descending &= server.has_descending_indexes();
             let KeyValue::Column(name) = &mut part.key else { continue };
@@ -226,7 +226,7 @@ impl Index {
     }
 
     /// Returns the key by which a server sorts its indexes (`sort_keys` in sql/sql_table.cc).
-    pub fn rank(&self, columns: &[ColumnDefinition]) -> (IndexKind, bool, bool) {
+    pub(crate) fn rank(&self, columns: &[ColumnDefinition]) -> (IndexKind, bool, bool) {
         let column = |name: &str| columns.iter().find(|column| column.name == name);
         let is_nullable = |part: &KeyPart| part.column().and_then(column).is_none_or(|own| own.is_nullable);
         let is_partial = |part: &KeyPart| {
@@ -244,17 +244,17 @@ impl Index {
     }
 
     /// Returns the base name from which the server generates a name for an unnamed index.
-    pub fn stem(&self) -> &str {
+    pub(crate) fn stem(&self) -> &str {
         self.parts.first().and_then(KeyPart::column).unwrap_or("functional_index")
     }
 
     /// Returns the parenthesized list of parts.
-    pub fn parts_sql(&self) -> String {
+    pub(crate) fn parts_sql(&self) -> String {
         format!("({})", self.parts.iter().map(KeyPart::sql).join(","))
     }
 
     /// Returns the keywords that begin the definition, such as `UNIQUE KEY`.
-    pub fn keywords(&self) -> &'static str {
+    pub(crate) fn keywords(&self) -> &'static str {
         match self.kind {
             IndexKind::Primary => "PRIMARY KEY",
             IndexKind::Unique => "UNIQUE KEY",
@@ -284,7 +284,7 @@ impl Index {
         )
     }
 
-    pub fn visibility_sql(&self, family: Family) -> &'static str {
+    pub(crate) fn visibility_sql(&self, family: Family) -> &'static str {
         match (family, self.is_invisible) {
             (Family::MySql, true) => "INVISIBLE",
             (Family::MySql, false) => "VISIBLE",
@@ -313,14 +313,14 @@ impl KeyPart {
         })
     }
 
-    pub fn column(&self) -> Option<&str> {
+    pub(crate) fn column(&self) -> Option<&str> {
         match &self.key {
             KeyValue::Column(name) => Some(name),
             _ => None,
         }
     }
 
-    pub fn whole_column(&self) -> Option<&str> {
+    pub(crate) fn whole_column(&self) -> Option<&str> {
         self.column().filter(|_| self.prefix.is_none())
     }
 
@@ -337,7 +337,12 @@ impl KeyPart {
 
 /// Appends `added` to `indexes`, drops the implicit indexes that become redundant, and names the unnamed ones. `present` lists the
 /// indexes that the source has now, which shows whether it dropped an index of unknown origin. Returns the names of the dropped ones.
-pub fn add_indexes(indexes: &mut Vec<Index>, added: Vec<Index>, present: &[Index], server: ServerVersion) -> Result<Vec<String>> {
+pub(crate) fn add_indexes(
+    indexes: &mut Vec<Index>,
+    added: Vec<Index>,
+    present: &[Index],
+    server: ServerVersion,
+) -> Result<Vec<String>> {
     let is_present = |name: &str, index: &Index| {
         let mut candidates = present.iter().filter(|own| is_same_name(&own.name, name));
         candidates.any(|own| (own.kind, &own.parts) == (index.kind, &index.parts))

@@ -34,7 +34,7 @@ impl fmt::Display for Literal {
 
 impl Literal {
     /// Parses a literal, and resolves its character set introducer.
-    pub fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
         if let Some(number) = cursor.choice(&[("true", "1"), ("false", "0")]) {
             return Ok(Self::Number(number.into()));
         }
@@ -57,7 +57,7 @@ impl Literal {
     }
 
     /// Parses an unsigned literal and its introducer. Returns `None` if no literal is next.
-    pub fn parse_introduced(cursor: &mut Cursor<'_>) -> Result<Option<(Option<SqlCollation>, Self)>> {
+    pub(crate) fn parse_introduced(cursor: &mut Cursor<'_>) -> Result<Option<(Option<SqlCollation>, Self)>> {
         let word = cursor.peek(0).to_ascii_lowercase();
         let is_prefix = cursor.rest().get(word.len()..).is_some_and(|rest| rest.starts_with('\''));
         let charset = if word == "n" && is_prefix {
@@ -128,7 +128,7 @@ impl Literal {
     }
 
     /// Converts the literal to a string of this collation; `None` if the result is not known.
-    pub fn to_string_of(&self, collation: &SqlCollation, session: &DdlSession) -> Option<Self> {
+    pub(crate) fn to_string_of(&self, collation: &SqlCollation, session: &DdlSession) -> Option<Self> {
         let from_bytes = |bytes: Vec<u8>| collation.decode(&bytes).map_or(Self::Bytes(bytes), Self::Text);
         match self {
             Self::Number(number) if number.contains('e') => None,
@@ -143,12 +143,12 @@ impl Literal {
     }
 }
 
-pub fn quoted_text(text: &str) -> String {
+pub(crate) fn quoted_text(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('\'', "''");
     format!("'{}'", text.replace('\0', "\\0").replace('\n', "\\n").replace('\r', "\\r"))
 }
 
-pub fn hex_bytes(digits: &str) -> Option<Vec<u8>> {
+pub(crate) fn hex_bytes(digits: &str) -> Option<Vec<u8>> {
     let digits = format!("{}{digits}", "0".repeat(digits.len() % 2));
     HEXUPPER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
@@ -165,7 +165,7 @@ pub fn integer(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Rounds half away from zero. Operates on the text, because a DECIMAL can have up to 65 digits.
-pub fn rounded(number: &str, scale: usize) -> Option<String> {
+pub(crate) fn rounded(number: &str, scale: usize) -> Option<String> {
     let value = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
     let plain = if number.contains(['e', 'E']) {
         value.to_string()

@@ -10,33 +10,49 @@
 //!
 //! [`safety::row_risk`] decides whether a change gives the same rows on two servers.
 
-pub mod additions;
+mod additions;
 mod alter;
-pub mod change;
-pub mod collation;
-pub mod column;
-pub mod column_clause;
+pub(crate) mod change;
+mod collation;
+pub(crate) mod column;
+mod column_clause;
 pub mod compare;
-pub mod constraint;
-pub mod cursor;
-pub mod data_type;
-pub mod expression;
-pub mod index;
-pub mod intent;
+pub(crate) mod constraint;
+pub(crate) mod cursor;
+pub(crate) mod data_type;
+mod expression;
+pub(crate) mod index;
+pub(crate) mod intent;
 pub mod literal;
-pub mod options;
-pub mod partition;
-pub mod printed;
-pub mod safety;
-pub mod server;
-pub mod session;
-pub mod stored_value;
+mod options;
+mod partition;
+mod printed;
+pub(crate) mod safety;
+pub(crate) mod server;
+mod session;
+mod stored_value;
 mod table;
 #[cfg(test)]
 mod tests;
-pub mod translate;
+mod translate;
 
+pub use change::TableChange;
+pub use collation::{SqlCollation, collation_name, database_collation};
+pub use column::{ColumnDefault, ColumnDefinition, Generated};
+pub use constraint::{CheckConstraint, ForeignKey, Period, ReferenceAction};
+pub use cursor::Cursor;
+pub use data_type::{DataType, Sign};
+pub use expression::{Expression, Term};
+pub use index::{Index, IndexKind, IndexOrigin, KeyPart, KeyValue, PRIMARY};
+pub use intent::ChangeIntent;
+pub use options::Options;
+pub use partition::Partitioning;
+pub use printed::escape_non_utf8;
+pub use safety::{Circumstances, doubtful_columns, is_doubtful_check, row_risk, unportable_columns};
+pub use server::{Family, ServerVersion};
+pub use session::DdlSession;
 pub use table::{StatementContext, TableDefinition};
+pub use translate::{Translation, for_target};
 
 /// Describes what was not understood. The text may quote a token of the statement.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

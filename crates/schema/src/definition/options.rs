@@ -72,7 +72,7 @@ fn reset_value(name: &str) -> &'static str {
 
 impl Options {
     /// Parses one option. Returns false if none is next.
-    pub fn parse(&mut self, cursor: &mut Cursor<'_>) -> Result<bool> {
+    pub(crate) fn parse(&mut self, cursor: &mut Cursor<'_>) -> Result<bool> {
         let synonym = cursor.choice(&[("type", "USING"), ("table_checksum", "CHECKSUM")]);
         let name = match synonym.or_else(|| KNOWN.iter().map(|option| option.0).find(|name| cursor.eat(name))) {
             Some(name) => name.to_owned(),
@@ -99,7 +99,7 @@ impl Options {
     }
 
     /// Sets the options in `changes`, and removes those that it resets.
-    pub fn update(&mut self, changes: Self) {
+    pub(crate) fn update(&mut self, changes: Self) {
         for (name, value) in changes.0 {
             self.remove(&name);
             if value != reset_value(&name) || name == "TABLESPACE" {
@@ -109,7 +109,7 @@ impl Options {
     }
 
     /// Returns the options without those that only restate a default.
-    pub fn effective(self) -> Self {
+    pub(crate) fn effective(self) -> Self {
         let mut options = Self::default();
         options.update(self);
         options
@@ -120,7 +120,7 @@ impl Options {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    pub fn has_only_comment(&self) -> bool {
+    pub(crate) fn has_only_comment(&self) -> bool {
         self.0.iter().all(|(name, _)| name == "COMMENT")
     }
 
@@ -128,19 +128,19 @@ impl Options {
         self.get("COMMENT").map(|comment| unescaped(comment, true))
     }
 
-    pub fn set(&mut self, name: &str, value: &str) {
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.remove(name);
         self.0.push((name.into(), value.into()));
         self.0.sort_by_key(|(name, _)| known(name).map_or(usize::MAX, |(at, ..)| at));
     }
 
-    pub fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         self.0.retain(|(own, _)| !own.eq_ignore_ascii_case(name));
     }
 
     /// Removes the options that `server` does not accept for an InnoDB table. Those that depend on the engine are also removed
     /// unless the table already is InnoDB. A shared tablespace is removed, because the target may not have it.
-    pub fn adapt_to(&mut self, server: ServerVersion, is_innodb: bool) {
+    pub(crate) fn adapt_to(&mut self, server: ServerVersion, is_innodb: bool) {
         self.0.retain(|(name, value)| match known(name).map(|(.., support)| support) {
             _ if name == "TABLESPACE" && value != reset_value(name) => false,
             _ if !is_innodb && matches!(name.as_str(), "ROW_FORMAT" | "KEY_BLOCK_SIZE") => false,
@@ -153,7 +153,7 @@ impl Options {
     }
 
     /// Returns the options that turn `before` into these.
-    pub fn changes_since(&self, before: &Self) -> Self {
+    pub(crate) fn changes_since(&self, before: &Self) -> Self {
         let mut changes = Self::default();
         for (name, _) in before.0.iter().filter(|(name, _)| self.get(name).is_none()) {
             changes.set(name, reset_value(name));
@@ -166,7 +166,7 @@ impl Options {
 
     /// Returns the options as SQL, each with a leading space. `separator` stands between a name and its value where either
     /// `=` or a space may be required.
-    pub fn sql(&self, separator: char) -> String {
+    pub(crate) fn sql(&self, separator: char) -> String {
         let option = |(name, value): &(String, String)| match name.as_str() {
             "USING" | "WITH PARSER" | "STORAGE" | "COLUMN_FORMAT" => format!(" {name} {value}"),
             "COMMENT" => format!(" {name}{separator}{value}"),

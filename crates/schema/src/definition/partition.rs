@@ -27,14 +27,14 @@ const METHODS: [&str; 8] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partitioning {
-    pub method: Method,
-    pub submethod: Option<Method>,
-    pub partitions: Vec<Partition>,
+    pub(crate) method: Method,
+    pub(crate) submethod: Option<Method>,
+    pub(crate) partitions: Vec<Partition>,
 }
 
 /// How rows are assigned to partitions or subpartitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Method {
+pub(crate) struct Method {
     /// One of `METHODS`.
     pub kind: &'static str,
     /// The `ALGORITHM` of `KEY`.
@@ -46,7 +46,7 @@ pub struct Method {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Partition {
+pub(crate) struct Partition {
     pub name: String,
     /// `VALUES LESS THAN` or `VALUES IN` and its values, or MariaDB's `DEFAULT` without any.
     pub bound: Option<(&'static str, Option<Expression>)>,
@@ -176,7 +176,7 @@ fn list_sql(partitions: &[Partition]) -> String {
 
 impl Partitioning {
     /// Parses the text after `PARTITION BY`.
-    pub fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
+    pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<Self> {
         let mut method = Method::parse(cursor, "partitions")?;
         let mut submethod = cursor
             .eat("subpartition by")
@@ -203,7 +203,7 @@ impl Partitioning {
 
     /// Parses and applies a clause such as `DROP PARTITION p0`. `verb` is its first word in lower case, and the cursor is after
     /// `PARTITION`.
-    pub fn alter(&mut self, verb: &str, cursor: &mut Cursor<'_>, intent: &mut ChangeIntent) -> Result<()> {
+    pub(crate) fn alter(&mut self, verb: &str, cursor: &mut Cursor<'_>, intent: &mut ChangeIntent) -> Result<()> {
         let is_optional = cursor.eat("if exists") || cursor.eat("if not exists");
         cursor.eat("no_write_to_binlog|local");
         let count = self.partitions.len();
@@ -261,12 +261,12 @@ impl Partitioning {
         once(&self.method).chain(&self.submethod).map(|method| &method.expression)
     }
 
-    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
+    pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
         let methods = once(&mut self.method).chain(&mut self.submethod);
         methods.map(|method| &mut method.expression)
     }
 
-    pub fn options_mut(&mut self) -> impl Iterator<Item = &mut Options> {
+    pub(crate) fn options_mut(&mut self) -> impl Iterator<Item = &mut Options> {
         self.partitions.iter_mut().flat_map(|partition| {
             let subpartitions = partition.subpartitions.iter_mut().map(|own| &mut own.options);
             [&mut partition.options].into_iter().chain(subpartitions)
@@ -274,7 +274,7 @@ impl Partitioning {
     }
 
     /// Whether both tables assign rows by the same method, whatever their partitions are.
-    pub fn has_method_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_method_of(&self, other: &Self) -> bool {
         let meaning = |method: &Method| (method.kind, method.algorithm, method.expression.normal_form());
         meaning(&self.method) == meaning(&other.method)
             && self.submethod.as_ref().map(meaning) == other.submethod.as_ref().map(meaning)
@@ -282,7 +282,7 @@ impl Partitioning {
 
     /// Returns the clause that turns the partitions of `before` into these without losing a row, and rebuilds as few partitions as
     /// possible. The two must differ by one maintenance clause. Returns `None` if the whole table must be repartitioned.
-    pub fn maintenance_sql(&self, before: &Self) -> Option<String> {
+    pub(crate) fn maintenance_sql(&self, before: &Self) -> Option<String> {
         if !self.has_method_of(before) || self.submethod != before.submethod {
             return None;
         }
@@ -319,7 +319,7 @@ impl Partitioning {
         }
     }
 
-    pub fn sql(&self) -> String {
+    pub(crate) fn sql(&self) -> String {
         let submethod = self
             .submethod
             .as_ref()

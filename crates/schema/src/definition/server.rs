@@ -74,30 +74,30 @@ impl ServerVersion {
     }
 
     /// MySQL before 8.0.16 parses `CHECK` and then ignores it.
-    pub fn has_checks(self) -> bool {
+    pub(crate) fn has_checks(self) -> bool {
         self.is_mariadb() || self.number >= 80_016
     }
 
-    pub fn has_default_expressions(self) -> bool {
+    pub(crate) fn has_default_expressions(self) -> bool {
         self.is_mariadb() || self.number >= 80_013
     }
 
     /// Older servers parse `DESC` in an index and then ignore it.
-    pub fn has_descending_indexes(self) -> bool {
+    pub(crate) fn has_descending_indexes(self) -> bool {
         self.is_mysql_at_least(80_000) || self.is_mariadb_at_least(100_800)
     }
 
-    pub fn has_invisible_columns(self) -> bool {
+    pub(crate) fn has_invisible_columns(self) -> bool {
         self.is_mariadb() || self.number >= 80_023
     }
 
     /// Whether the server has `RENAME COLUMN` and invisible indexes.
-    pub fn is_after_mysql_5_7(self) -> bool {
+    pub(crate) fn is_after_mysql_5_7(self) -> bool {
         self.is_mariadb() || self.number >= 80_000
     }
 
     /// MySQL before 9.0 parses `REFERENCES` in a column definition and then ignores it.
-    pub fn has_inline_references(self) -> bool {
+    pub(crate) fn has_inline_references(self) -> bool {
         self.is_mariadb() || self.number >= 90_000
     }
 
@@ -106,7 +106,7 @@ impl ServerVersion {
         !self.is_mariadb() || self.number >= 110_400
     }
 
-    pub fn has_vectors(self) -> bool {
+    pub(crate) fn has_vectors(self) -> bool {
         self.is_mysql_at_least(90_000) || self.is_mariadb_at_least(110_700)
     }
 

@@ -11,20 +11,20 @@ const CLIENT_COLLATION: u16 = 255;
 
 /// Bits of `sql_mode`, as the binary log records it.
 pub mod sql_mode {
-    pub const REAL_AS_FLOAT: u64 = 1;
-    pub const PIPES_AS_CONCAT: u64 = 1 << 1;
-    pub const ORACLE: u64 = 1 << 9;
-    pub const MAXDB: u64 = 1 << 12;
+    pub(crate) const REAL_AS_FLOAT: u64 = 1;
+    pub(crate) const PIPES_AS_CONCAT: u64 = 1 << 1;
+    pub(crate) const ORACLE: u64 = 1 << 9;
+    pub(crate) const MAXDB: u64 = 1 << 12;
     pub const NO_AUTO_VALUE_ON_ZERO: u64 = 1 << 19;
-    pub const STRICT_TRANS_TABLES: u64 = 1 << 21;
+    pub(crate) const STRICT_TRANS_TABLES: u64 = 1 << 21;
     pub const STRICT_ALL_TABLES: u64 = 1 << 22;
     pub const ALLOW_INVALID_DATES: u64 = 1 << 25;
-    pub const HIGH_NOT_PRECEDENCE: u64 = 1 << 29;
-    pub const PAD_CHAR_TO_FULL_LENGTH: u64 = 1 << 31;
+    pub(crate) const HIGH_NOT_PRECEDENCE: u64 = 1 << 29;
+    pub(crate) const PAD_CHAR_TO_FULL_LENGTH: u64 = 1 << 31;
     /// MySQL only.
     pub const TIME_TRUNCATE_FRACTIONAL: u64 = 1 << 32;
     /// MariaDB only.
-    pub const EMPTY_STRING_IS_NULL: u64 = 1 << 32;
+    pub(crate) const EMPTY_STRING_IS_NULL: u64 = 1 << 32;
     /// MariaDB only.
     pub const TIME_ROUND_FRACTIONAL: u64 = 1 << 34;
 }
@@ -79,12 +79,12 @@ impl DdlSession {
     }
 
     /// Whether any of these `sql_mode` bits is set.
-    pub fn has_mode(&self, bits: u64) -> bool {
+    pub(crate) fn has_mode(&self, bits: u64) -> bool {
         self.sql_mode & bits != 0
     }
 
     /// Whether the server drops surplus fractional seconds instead of rounding them.
-    pub fn truncates_fractions(&self) -> bool {
+    pub(crate) fn truncates_fractions(&self) -> bool {
         if self.server.is_mariadb() {
             !self.has_mode(sql_mode::TIME_ROUND_FRACTIONAL)
         } else {
@@ -93,7 +93,7 @@ impl DdlSession {
     }
 
     /// Returns the UTC offset in seconds of a local time in the statement; `None` if it is unknown.
-    pub fn offset_at(&self, literal: &str) -> Option<i64> {
+    pub(crate) fn offset_at(&self, literal: &str) -> Option<i64> {
         if self.has_varying_offset {
             let found = self.literal_offsets.iter().find(|(text, _)| text == literal);
             return found.map(|(_, offset)| *offset);
@@ -103,7 +103,7 @@ impl DdlSession {
 }
 
 /// Parses a UTC offset such as `+08:00`.
-pub fn offset_seconds(time_zone: &str) -> Option<i64> {
+pub(crate) fn offset_seconds(time_zone: &str) -> Option<i64> {
     let (hours, minutes) = time_zone.strip_prefix(['+', '-'])?.split_once(':')?;
     let seconds = i64::from(hours.parse::<u8>().ok()?) * 3600 + i64::from(minutes.parse::<u8>().ok()?) * 60;
     Some(if time_zone.starts_with('-') { -seconds } else { seconds })

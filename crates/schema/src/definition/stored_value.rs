@@ -12,7 +12,7 @@ use crate::definition::session::{DdlSession, offset_seconds};
 impl Literal {
     /// Converts the literal to the value that a column stores; `None` if that value is not known. Converting the result again, in
     /// the default session, does not change it.
-    pub fn stored(&self, data_type: &DataType, collation: Option<&SqlCollation>, session: &DdlSession) -> Option<Self> {
+    pub(crate) fn stored(&self, data_type: &DataType, collation: Option<&SqlCollation>, session: &DdlSession) -> Option<Self> {
         let Some(collation) = collation else {
             return self.scalar(data_type, session);
         };
@@ -39,7 +39,7 @@ impl Literal {
     }
 
     /// Converts a stored TIMESTAMP from UTC to the UTC offset of `session`.
-    pub fn to_local_time(&self, fsp: u8, session: &DdlSession) -> Self {
+    pub(crate) fn to_local_time(&self, fsp: u8, session: &DdlSession) -> Self {
         let opposite = |zone: &String| format!("{}{}", if zone.starts_with('-') { '+' } else { '-' }, &zone[1..]);
         let reversed = DdlSession {
             time_zone: session
@@ -53,7 +53,7 @@ impl Literal {
     }
 
     /// Returns the result of `UNIX_TIMESTAMP` for this local time.
-    pub fn unix_time(&self, session: &DdlSession) -> Option<i64> {
+    pub(crate) fn unix_time(&self, session: &DdlSession) -> Option<i64> {
         let utc = datetime(&self.text(), 0, true, session)?;
         Some(calendar_time(datetime_fields(&utc)?)?.assume_utc().unix_timestamp())
     }

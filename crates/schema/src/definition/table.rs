@@ -16,7 +16,7 @@ use crate::definition::session::DdlSession;
 use crate::definition::{Result, unsupported};
 use crate::sql::name::{TableName, has_name, is_same_name, quoted};
 
-pub const INNODB: &str = "InnoDB";
+pub(crate) const INNODB: &str = "InnoDB";
 
 /// A table without its name. All names of columns have the spelling of their definitions.
 ///
@@ -120,7 +120,7 @@ impl TableDefinition {
     }
 
     /// Whether the table has a unique key besides its row key.
-    pub fn has_secondary_unique(&self) -> bool {
+    pub(crate) fn has_secondary_unique(&self) -> bool {
         self.indexes.iter().filter(|index| index.is_unique()).count() > usize::from(self.row_key().is_some())
     }
 
@@ -186,7 +186,7 @@ impl TableDefinition {
     }
 
     /// The largest key part that the table's engine allows, in bytes.
-    pub fn key_bytes_max(&self) -> u32 {
+    pub(crate) fn key_bytes_max(&self) -> u32 {
         match (self.engine.as_deref(), self.options.get("ROW_FORMAT")) {
             (None, Some("COMPACT" | "REDUNDANT")) => 767,
             (Some("MyISAM"), _) => 1000,
@@ -210,7 +210,7 @@ impl TableDefinition {
     }
 
     /// Returns the expressions that can refer to columns.
-    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
+    pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {
         let parts = self.indexes.iter_mut().flat_map(|index| &mut index.parts);
         let of_indexes = parts.filter_map(|part| match &mut part.key {
             KeyValue::Expression(own) => Some(own),
@@ -226,7 +226,7 @@ impl TableDefinition {
 /// Derived definitions.
 impl TableDefinition {
     /// Renames the constraints whose names the server derived from the table's name, as it does when it renames the table.
-    pub fn rename_constraints(&mut self, from: &str, to: &str) {
+    pub(crate) fn rename_constraints(&mut self, from: &str, to: &str) {
         let keys = self.foreign_keys.iter_mut().map(|key| (&mut key.name, "_ibfk_"));
         let checks = self.checks.iter_mut().filter(|_| !self.server.is_mariadb());
         for (name, infix) in keys.chain(checks.map(|check| (&mut check.name, "_chk_"))) {
@@ -251,7 +251,7 @@ impl TableDefinition {
     }
 
     /// Updates the foreign keys that refer to `parent` after a statement has renamed its columns.
-    pub fn rename_parent_columns(&mut self, parent: &TableName, intent: &ChangeIntent) {
+    pub(crate) fn rename_parent_columns(&mut self, parent: &TableName, intent: &ChangeIntent) {
         let keys = self.foreign_keys.iter_mut().filter(|key| key.parent == *parent);
         for name in keys.flat_map(|key| &mut key.parent_columns) {
             *name = intent.new_column_name(name).to_owned();
@@ -291,7 +291,7 @@ impl TableDefinition {
     ///
     /// # Errors
     /// A chosen column or the partitioning depends on a column that is not chosen.
-    pub fn select_columns(&mut self, chosen: &[(&str, &str)]) -> Result<()> {
+    pub(crate) fn select_columns(&mut self, chosen: &[(&str, &str)]) -> Result<()> {
         let position = |name: &str| chosen.iter().position(|(old, _)| is_same_name(old, name));
         let omitted = |expression: &Expression| expression.columns().find(|name| position(name).is_none()).map(str::to_owned);
         self.columns.retain(|column| position(&column.name).is_some());
@@ -389,7 +389,7 @@ impl TableDefinition {
         )
     }
 
-    pub fn collation_sql(&self) -> String {
+    pub(crate) fn collation_sql(&self) -> String {
         match self.collation.name() {
             "binary" => "DEFAULT CHARSET=binary".into(),
             name => format!("DEFAULT CHARSET={} COLLATE={name}", self.collation.charset()),
@@ -419,7 +419,7 @@ impl TableDefinition {
     }
 
     /// Removes everything that depends on a column's real values, except ordinary indexes. A hashed column becomes a string.
-    pub fn mask_column(&mut self, name: &str, is_hashed: bool) {
+    pub(crate) fn mask_column(&mut self, name: &str, is_hashed: bool) {
         let is_it = |other: &str| is_same_name(other, name);
         let reads_it = |expression: &Expression| expression.columns().any(is_it);
         for column in &mut self.columns {
@@ -455,7 +455,7 @@ impl TableDefinition {
 
     /// Puts these columns first in the table and in every unique key. AUTO_INCREMENT is removed, because its column no longer
     /// leads an index.
-    pub fn add_origin(&mut self, columns: Vec<ColumnDefinition>) {
+    pub(crate) fn add_origin(&mut self, columns: Vec<ColumnDefinition>) {
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
         for index in self.indexes.iter_mut().filter(|index| index.is_unique()) {
             index.parts.splice(..0, Index::on(IndexKind::Plain, &names).parts);
@@ -466,7 +466,7 @@ impl TableDefinition {
     }
 
     /// Turns every unique key except the row key into an ordinary index, because a deleted row keeps its values.
-    pub fn relax_unique_keys(&mut self) {
+    pub(crate) fn relax_unique_keys(&mut self) {
         let row_key = self.row_key().map(|index| index.name.clone());
         let is_relaxed = |index: &Index| index.is_unique() && Some(&index.name) != row_key.as_ref();
         // MariaDB implements a unique key on long values as a hash, and has no ordinary index of that kind.

@@ -10,7 +10,7 @@ use crate::filter::expr::Expr;
 ///
 /// # Errors
 /// The message names the conflicting collations.
-pub fn check(expr: &Expr, columns: &[Option<&str>]) -> Result<(), String> {
+pub(crate) fn check(expr: &Expr, columns: &[Option<&str>]) -> Result<(), String> {
     collation(expr, columns).map(|_| ())
 }
 

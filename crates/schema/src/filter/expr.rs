@@ -22,7 +22,7 @@ pub struct Exact {
 }
 
 impl Exact {
-    pub fn integer(mantissa: i128, is_unsigned: bool) -> Self {
+    pub(crate) fn integer(mantissa: i128, is_unsigned: bool) -> Self {
         Self {
             mantissa,
             scale: 0,
@@ -105,7 +105,7 @@ pub enum Expr {
 
 impl Expr {
     /// Returns the expression's canonical SQL. `names` holds the SQL for each column.
-    pub fn sql(&self, names: &[String]) -> String {
+    pub(crate) fn sql(&self, names: &[String]) -> String {
         let list = |items: &[Self]| items.iter().map(|item| item.sql(names)).collect::<Vec<_>>();
         match self {
             Self::Column(at) => names[*at].clone(),
@@ -151,7 +151,7 @@ impl Expr {
     }
 
     /// Returns the direct subexpressions.
-    pub fn parts_mut(&mut self) -> Vec<&mut Self> {
+    pub(crate) fn parts_mut(&mut self) -> Vec<&mut Self> {
         match self {
             Self::Column(_) | Self::Null | Self::Number(_) | Self::Double(_) | Self::Text(_) | Self::Bytes(_) => Vec::new(),
             Self::And(parts) | Self::Or(parts) | Self::Call(_, parts) => parts.iter_mut().collect(),
@@ -177,7 +177,7 @@ impl Expr {
 }
 
 /// Returns a string as a hex literal with an explicit character set.
-pub fn text_sql(text: &str) -> String {
+pub(crate) fn text_sql(text: &str) -> String {
     format!("_utf8mb4 {}", hex(text.as_bytes()))
 }
 

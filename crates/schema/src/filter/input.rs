@@ -20,7 +20,7 @@ use crate::sql::name::quoted;
 use crate::table::schema::{Column, ColumnKind, TableSchema};
 
 #[derive(Clone, Debug)]
-pub struct Input {
+pub(crate) struct Input {
     /// Ordinal of the column that the input is read from.
     pub at: usize,
     pub name: String,
@@ -45,7 +45,7 @@ enum Extraction {
 }
 
 /// Collects a filter's inputs while the filter is being bound to a table.
-pub struct Inputs<'a> {
+pub(crate) struct Inputs<'a> {
     names: Vec<usize>,
     table: &'a TableSchema,
     pub all: Vec<Input>,
@@ -56,7 +56,7 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// The table lacks one of the columns.
-    pub fn new(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
+    pub(crate) fn new(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
         let find = |name: &String| {
             let same = |column: &Column| column.name.to_lowercase() == name.to_lowercase();
             table
@@ -77,7 +77,7 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// The expression extracts something that the column does not have.
-    pub fn bind(&mut self, expr: &mut Expr) -> Result<(), String> {
+    pub(crate) fn bind(&mut self, expr: &mut Expr) -> Result<(), String> {
         let found = match expr {
             Expr::Column(at) => Some((self.names[*at], Extraction::Whole)),
             Expr::Json(column, path) => match **column {
@@ -108,7 +108,7 @@ impl<'a> Inputs<'a> {
 
     /// Refuses `IS NULL` on a date column that is NOT NULL. The server matches the zero date with it, but only in some positions of a
     /// statement. `expr` must not be bound yet.
-    pub fn check_null_tests(&self, expr: &mut Expr, is_negated: bool) -> Result<(), String> {
+    pub(crate) fn check_null_tests(&self, expr: &mut Expr, is_negated: bool) -> Result<(), String> {
         if let Expr::IsNull(operand) = expr
             && let Expr::Column(at) = **operand
             && let Column {
@@ -220,7 +220,7 @@ impl Input {
         }
     }
 
-    pub fn sql(&self) -> String {
+    pub(crate) fn sql(&self) -> String {
         let name = quoted(&self.name);
         match &self.take {
             Extraction::Whole | Extraction::Digits => name,
@@ -230,7 +230,7 @@ impl Input {
     }
 
     /// Returns the input's class, which determines the operations that it supports.
-    pub fn class(&self) -> Class {
+    pub(crate) fn class(&self) -> Class {
         match self.take {
             Extraction::Json(..) => Class::JsonText,
             _ => Class::of(&self.constant.kind),
@@ -238,7 +238,7 @@ impl Input {
     }
 
     /// Returns the input's static type.
-    pub fn form(&self) -> ValueType {
+    pub(crate) fn form(&self) -> ValueType {
         use ColumnKind as K;
         match &self.constant.kind {
             K::Int { unsigned: false, .. } => ValueType::Integer,
@@ -254,7 +254,7 @@ impl Input {
 
     /// Returns the input's value as canonical bytes, to be sent to the server as a constant. A whole column's bytes are not
     /// validated; the server rejects them if they are malformed.
-    pub fn constant(&self, raw: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(crate) fn constant(&self, raw: Option<&[u8]>) -> Option<Vec<u8>> {
         let raw = raw?;
         match &self.take {
             Extraction::Whole => Some(raw.to_vec()),
@@ -276,7 +276,7 @@ impl Input {
     }
 
     /// Decodes the input's value. A malformed value is left to the server, which rejects the constant.
-    pub fn value<'a>(&'a self, raw: Option<&'a [u8]>) -> Val<'a> {
+    pub(crate) fn value<'a>(&'a self, raw: Option<&'a [u8]>) -> Val<'a> {
         let Some(raw) = raw else { return Val::Null };
         let whole = |mantissa: i128, is_unsigned| Val::Exact(Exact::integer(mantissa, is_unsigned));
         match &self.take {

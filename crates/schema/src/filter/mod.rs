@@ -1,14 +1,21 @@
 //! `where`: parsing and evaluating row filters.
 
-pub mod collation;
-pub mod evaluate;
-pub mod expr;
-pub mod input;
+mod collation;
+mod evaluate;
+mod expr;
+mod input;
 pub mod parse;
-pub mod row_filter;
-pub mod temporal;
-pub mod text_order;
-pub mod token;
-pub mod type_check;
-pub mod value_type;
-pub mod word;
+mod row_filter;
+mod temporal;
+mod text_order;
+mod token;
+mod type_check;
+mod value_type;
+mod word;
+
+pub use expr::{Arithmetic, Comparison, Exact, Expr};
+pub use input::set_text;
+pub use row_filter::{FILTER_BYTES_MAX, RowFilter};
+pub use temporal::{date_time_fields, parse_date_time, parse_time, time_fields, time_micros};
+pub use token::ParseError;
+pub use type_check::{Class, FUNCTIONS, Function};

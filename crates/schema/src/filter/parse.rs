@@ -46,9 +46,9 @@ pub fn parse(text: &str) -> Result<Parsed, ParseError> {
 }
 
 #[derive(Default)]
-pub struct Parser {
-    pub tokens: Vec<(usize, FilterToken)>,
-    pub at: usize,
+pub(crate) struct Parser {
+    pub(crate) tokens: Vec<(usize, FilterToken)>,
+    pub(crate) at: usize,
     depth: usize,
     chain: usize,
     names: Vec<String>,
@@ -58,10 +58,10 @@ pub struct Parser {
     end: usize,
 }
 
-pub type Parse = Result<Expr, ParseError>;
+pub(crate) type Parse = Result<Expr, ParseError>;
 
 impl Parser {
-    pub fn or(&mut self) -> Parse {
+    pub(crate) fn or(&mut self) -> Parse {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(self.unexpected(&format!("at most {DEPTH_MAX} levels of nesting")));
@@ -87,7 +87,7 @@ impl Parser {
     }
 
     /// Counts an operator that makes the tree deeper. Fails if the whole filter has more than `CHAIN_MAX` of them.
-    pub fn count_operator(&mut self) -> Result<(), ParseError> {
+    pub(crate) fn count_operator(&mut self) -> Result<(), ParseError> {
         self.chain += 1;
         if self.chain > CHAIN_MAX {
             return Err(self.unexpected(&format!("at most {CHAIN_MAX} operators other than AND and OR")));
@@ -257,7 +257,7 @@ impl Parser {
     }
 
     /// Parses a column reference with an optional JSON path.
-    pub fn column_value(&mut self, name: String) -> Parse {
+    pub(crate) fn column_value(&mut self, name: String) -> Parse {
         let column = self.column(name);
         if self.is_next("->") {
             return Err(self.unexpected("`->>`, which returns a string"));
@@ -276,7 +276,7 @@ impl Parser {
     }
 
     /// Parses a non-empty list of values, up to the closing parenthesis.
-    pub fn list(&mut self) -> Result<Vec<Expr>, ParseError> {
+    pub(crate) fn list(&mut self) -> Result<Vec<Expr>, ParseError> {
         let mut items = vec![self.or()?];
         while self.symbol(",") {
             items.push(self.or()?);
@@ -294,13 +294,13 @@ impl Parser {
         Expr::Column(at)
     }
 
-    pub fn word(&mut self, word: &str) -> bool {
+    pub(crate) fn word(&mut self, word: &str) -> bool {
         let is_next = matches!(self.tokens.get(self.at), Some((_, FilterToken::Word(found))) if found.eq_ignore_ascii_case(word));
         self.at += usize::from(is_next);
         is_next
     }
 
-    pub fn is_next(&self, symbol: &str) -> bool {
+    pub(crate) fn is_next(&self, symbol: &str) -> bool {
         matches!(self.tokens.get(self.at), Some((_, FilterToken::Symbol(found))) if *found == symbol)
     }
 
@@ -317,7 +317,7 @@ impl Parser {
         Err(self.unexpected(&format!("`{symbol}`")))
     }
 
-    pub fn unexpected(&self, expected: &str) -> ParseError {
+    pub(crate) fn unexpected(&self, expected: &str) -> ParseError {
         let found = self.tokens.get(self.at);
         ParseError {
             at: found.map_or(self.end, |(at, _)| *at),

@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Collation {
+pub(crate) enum Collation {
     /// Compares bytes; a prefix sorts before the longer string.
     Bytes,
     /// Compares code points, with the shorter string padded with spaces (`PAD SPACE`).
@@ -32,7 +32,7 @@ const CASE_INSENSITIVE: [&str; 10] = [
 ];
 
 impl Collation {
-    pub fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         match name {
             "binary" | "utf8mb4_0900_bin" => Self::Bytes,
             "utf8mb4_bin" | "utf8mb3_bin" | "utf8_bin" | "latin1_bin" | "ascii_bin" => Self::PaddedBytes,
@@ -42,7 +42,7 @@ impl Collation {
     }
 
     /// Compares two strings; `None` if the server must compare them.
-    pub fn compare(self, a: &[u8], b: &[u8]) -> Option<TextOrder> {
+    pub(crate) fn compare(self, a: &[u8], b: &[u8]) -> Option<TextOrder> {
         match self {
             Self::Bytes => Some(TextOrder::Order(a.cmp(b))),
             // Trimming trailing spaces is equivalent to padding with spaces only if there are no control characters, which sort
@@ -63,7 +63,7 @@ impl Collation {
     }
 
     /// Evaluates `text LIKE pattern`; `None` if the server must evaluate it.
-    pub fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
+    pub(crate) fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
         let is_known = match self {
             Self::Bytes | Self::PaddedBytes => text.is_ascii() && pattern.is_ascii(),
             Self::AsciiCaseInsensitive => text.iter().all(is_graphic_or_space) && pattern.iter().all(is_graphic_or_space),
@@ -78,7 +78,7 @@ impl Collation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TextOrder {
+pub(crate) enum TextOrder {
     Order(Ordering),
     /// The strings differ, but only the server knows their order.
     Different,

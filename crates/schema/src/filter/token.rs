@@ -12,7 +12,7 @@ use crate::filter::expr::Exact;
 const DIGITS_MAX: usize = 36;
 
 #[derive(Clone, Debug, PartialEq, strum::Display)]
-pub enum FilterToken {
+pub(crate) enum FilterToken {
     #[strum(to_string = "`{0}`")]
     Word(String),
     /// A name in backquotes.
@@ -39,7 +39,7 @@ const SYMBOLS: [&str; 20] = [
 ];
 
 /// Splits a filter into tokens, each with its 1-based character position.
-pub fn tokens(text: &str) -> Result<Vec<(usize, FilterToken)>, ParseError> {
+pub(crate) fn tokens(text: &str) -> Result<Vec<(usize, FilterToken)>, ParseError> {
     let characters: Vec<char> = text.chars().collect();
     let mut reader = Reader { characters, at: 0 };
     let mut tokens = Vec::new();

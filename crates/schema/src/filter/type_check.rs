@@ -28,7 +28,7 @@ pub enum Class {
 }
 
 impl Class {
-    pub fn of(kind: &ColumnKind) -> Self {
+    pub(crate) fn of(kind: &ColumnKind) -> Self {
         use ColumnKind as K;
         match kind {
             K::Int { .. } | K::Decimal { .. } | K::Float | K::Double | K::Bit { .. } => Self::Number,
@@ -132,7 +132,7 @@ const CONDITIONALS: [&str; 3] = ["IF", "COALESCE", "IFNULL"];
 ///
 /// # Errors
 /// The message describes the unsupported operation.
-pub fn check(expr: &Expr, columns: &[Class]) -> Result<(), String> {
+pub(crate) fn check(expr: &Expr, columns: &[Class]) -> Result<(), String> {
     match class(expr, columns)? {
         Class::Number | Class::Null => Ok(()),
         other => Err(format!("{} where a condition is required", other.word())),

@@ -9,7 +9,7 @@ use crate::filter::text_order::Collation;
 
 /// The static type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueType {
+pub(crate) enum ValueType {
     /// The literal `NULL`, which is compatible with every type.
     Null,
     /// A signed integer.
@@ -29,7 +29,7 @@ pub enum ValueType {
 
 impl ValueType {
     /// Returns the type of an expression. `columns` holds the types of the filter's columns.
-    pub fn of(expr: &Expr, columns: &[Self]) -> Self {
+    pub(crate) fn of(expr: &Expr, columns: &[Self]) -> Self {
         match expr {
             Expr::Column(at) => columns[*at],
             Expr::Null => Self::Null,
@@ -85,7 +85,7 @@ impl ValueType {
     }
 
     /// Returns the common type of several expressions, one of which is selected for each row.
-    pub fn common_type<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
+    pub(crate) fn common_type<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
         let joined = parts
             .map(|part| Self::of(part, columns))
             .reduce(|one, other| match (one, other) {
@@ -106,7 +106,7 @@ impl ValueType {
 
     /// Whether an `IN` or `BETWEEN` over these expressions can be evaluated as separate comparisons of two values. The server
     /// uses one collation for all of them, so this is false if they include text with different or unknown collations.
-    pub fn is_pairwise(parts: &[&Expr], columns: &[Self]) -> bool {
+    pub(crate) fn is_pairwise(parts: &[&Expr], columns: &[Self]) -> bool {
         let mut ruling = None;
         parts.iter().all(|part| match Self::of(part, columns) {
             Self::SomeText => false,

@@ -49,7 +49,7 @@ const RESERVED: [&str; 24] = [
 
 impl Parser {
     /// Parses the value that starts with `word`, an unquoted word that was just consumed.
-    pub fn word_expression(&mut self, word: &str) -> Parse {
+    pub(crate) fn word_expression(&mut self, word: &str) -> Parse {
         let upper = word.to_ascii_uppercase();
         let truth = |value| Expr::Number(Exact::integer(value, false));
         let next = self.tokens.get(self.at).map(|(_, token)| token);

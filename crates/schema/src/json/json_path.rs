@@ -25,7 +25,7 @@ enum Leg {
 
 impl JsonPath {
     /// Parses a path. Returns `None` unless it consists only of member names and array indexes.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut rest = text.strip_prefix('$')?;
         let mut legs = Vec::new();
         while !rest.is_empty() {
@@ -46,7 +46,7 @@ impl JsonPath {
         })
     }
 
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
@@ -55,7 +55,7 @@ impl JsonPath {
     ///
     /// # Errors
     /// The bytes are not a valid binary JSON document.
-    pub fn extract_text(&self, server: ServerVersion, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
+    pub(crate) fn extract_text(&self, server: ServerVersion, document: &[u8]) -> Result<Option<Vec<u8>>, ValueError> {
         // The server treats an empty value as JSON `null`.
         let (mut kind, mut value) = document
             .split_first()

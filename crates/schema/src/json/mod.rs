@@ -1,8 +1,11 @@
 //! JSON documents: trees, text, paths and differences. `row::jsonb` reads MySQL's binary form.
 
 pub mod diff;
-pub mod json_path;
-pub mod scalar_order;
+pub(crate) mod json_path;
+mod scalar_order;
 pub mod stored_text;
 pub mod text;
 pub mod tree;
+
+pub use json_path::JsonPath;
+pub use scalar_order::PARTS_MARK;

@@ -22,7 +22,7 @@ struct Container {
 ///
 /// # Errors
 /// The number of letters differs from the number of scalars in the text.
-pub fn in_text_order(text: &[u8], letters: &[u8]) -> Result<Vec<u8>, ValueError> {
+pub(crate) fn in_text_order(text: &[u8], letters: &[u8]) -> Result<Vec<u8>, ValueError> {
     let mark = letters.iter().position(|letter| *letter == PARTS_MARK).ok_or(TYPE_MISMATCH)?;
     let cells = &letters[..mark];
     let members = &letters[mark + 1..];

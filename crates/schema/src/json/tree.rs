@@ -86,7 +86,7 @@ fn normalize(tree: &mut JsonTree) -> Result<(), ValueError> {
 }
 
 /// Encodes a decimal with the smallest precision and scale that hold its digits.
-pub fn decimal_value(text: &str) -> Result<JsonTree, ValueError> {
+pub(crate) fn decimal_value(text: &str) -> Result<JsonTree, ValueError> {
     let (precision, scale) = decimal::precision_of(text).ok_or(corrupt("a JSON decimal"))?;
     let mut bytes = vec![precision, scale];
     decimal::push(&mut bytes, text.as_bytes(), precision, scale)?;

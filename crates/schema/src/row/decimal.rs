@@ -14,7 +14,7 @@ const GROUP_DIGITS: u8 = 9;
 const DIGIT_BYTES: [u8; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
 
 /// Returns the text with all digits of the scale, such as `-1.50`.
-pub fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, ValueError> {
+pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, ValueError> {
     let Some(whole) = precision.checked_sub(scale) else {
         return Err(ValueError::Content("a scale within the precision"));
     };
@@ -65,7 +65,7 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
 }
 
 /// Returns the smallest precision and scale that hold this text.
-pub fn precision_of(text: &str) -> Option<(u8, u8)> {
+pub(crate) fn precision_of(text: &str) -> Option<(u8, u8)> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let whole = whole.trim_start_matches('0').len();

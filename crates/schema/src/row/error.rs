@@ -11,7 +11,7 @@ pub enum ValueError {
 }
 
 impl ValueError {
-    pub fn length(expected: usize, found: usize) -> Self {
+    pub(crate) fn length(expected: usize, found: usize) -> Self {
         Self::Length { expected, found }
     }
 }

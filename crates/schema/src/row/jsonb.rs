@@ -13,7 +13,7 @@ use crate::row::error::ValueError;
 use crate::row::temporal::{DateTimeValue, TimeValue, packed_date_time, packed_time};
 
 /// The server's own limit of nesting.
-pub const DEPTH_MAX: usize = 100;
+pub(crate) const DEPTH_MAX: usize = 100;
 /// Maximum bytes of text per byte of binary JSON, in addition to `TEXT_BYTES_BASE`. Valid documents stay below this limit: their
 /// worst case is a control character, which expands from 1 byte to 6. Only a damaged document that references its parts many
 /// times reaches the limit.
@@ -24,39 +24,39 @@ const BASE64_LINE_BYTES: usize = 57;
 
 /// The type codes that appear in the first byte of a value.
 pub mod kinds {
-    pub const SMALL_OBJECT: u8 = 0;
-    pub const LARGE_OBJECT: u8 = 1;
-    pub const SMALL_ARRAY: u8 = 2;
-    pub const LARGE_ARRAY: u8 = 3;
-    pub const LITERAL: u8 = 4;
-    pub const INT16: u8 = 5;
-    pub const UINT16: u8 = 6;
-    pub const INT32: u8 = 7;
-    pub const UINT32: u8 = 8;
-    pub const INT64: u8 = 9;
-    pub const UINT64: u8 = 10;
-    pub const DOUBLE: u8 = 11;
-    pub const STRING: u8 = 12;
-    pub const OPAQUE: u8 = 15;
+    pub(crate) const SMALL_OBJECT: u8 = 0;
+    pub(crate) const LARGE_OBJECT: u8 = 1;
+    pub(crate) const SMALL_ARRAY: u8 = 2;
+    pub(crate) const LARGE_ARRAY: u8 = 3;
+    pub(crate) const LITERAL: u8 = 4;
+    pub(crate) const INT16: u8 = 5;
+    pub(crate) const UINT16: u8 = 6;
+    pub(crate) const INT32: u8 = 7;
+    pub(crate) const UINT32: u8 = 8;
+    pub(crate) const INT64: u8 = 9;
+    pub(crate) const UINT64: u8 = 10;
+    pub(crate) const DOUBLE: u8 = 11;
+    pub(crate) const STRING: u8 = 12;
+    pub(crate) const OPAQUE: u8 = 15;
 }
 use kinds::{
     DOUBLE, INT16, INT32, INT64, LARGE_ARRAY, LARGE_OBJECT, LITERAL, OPAQUE, SMALL_ARRAY, SMALL_OBJECT, STRING, UINT16, UINT32,
     UINT64,
 };
 
-pub const TYPE_TIMESTAMP: u8 = 7;
-pub const TYPE_DATE: u8 = 10;
-pub const TYPE_TIME: u8 = 11;
-pub const TYPE_DATETIME: u8 = 12;
-pub const TYPE_DECIMAL: u8 = 246;
+pub(crate) const TYPE_TIMESTAMP: u8 = 7;
+pub(crate) const TYPE_DATE: u8 = 10;
+pub(crate) const TYPE_TIME: u8 = 11;
+pub(crate) const TYPE_DATETIME: u8 = 12;
+pub(crate) const TYPE_DECIMAL: u8 = 246;
 
 /// Returns the text of a binary document. As on the server, an empty value is the JSON null.
-pub fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
+pub(crate) fn to_text(bytes: &[u8]) -> Result<String, ValueError> {
     to_text_of(ServerVersion::default(), bytes)
 }
 
 /// Like `to_text`, exactly as this server prints the document.
-pub fn to_text_of(server: ServerVersion, bytes: &[u8]) -> Result<String, ValueError> {
+pub(crate) fn to_text_of(server: ServerVersion, bytes: &[u8]) -> Result<String, ValueError> {
     let Some((kind, value)) = bytes.split_first() else {
         return Ok("null".into());
     };
@@ -76,7 +76,7 @@ const fn corrupt(expected: &'static str) -> ValueError {
 
 /// Offsets and counts take two bytes in small containers, four in large ones.
 #[derive(Clone, Copy)]
-pub struct Container<'a> {
+pub(crate) struct Container<'a> {
     /// The container's bytes, starting at its element count and limited to its declared size.
     bytes: &'a [u8],
     width: usize,
@@ -85,7 +85,7 @@ pub struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
-    pub fn open(kind: u8, bytes: &'a [u8]) -> Result<Self, ValueError> {
+    pub(crate) fn open(kind: u8, bytes: &'a [u8]) -> Result<Self, ValueError> {
         let width = if matches!(kind, SMALL_OBJECT | SMALL_ARRAY) { 2 } else { 4 };
         let count = number(bytes, 0, width)?;
         let size = number(bytes, width, width)?;
@@ -98,7 +98,7 @@ impl<'a> Container<'a> {
         })
     }
 
-    pub fn key(&self, at: usize) -> Result<&'a [u8], ValueError> {
+    pub(crate) fn key(&self, at: usize) -> Result<&'a [u8], ValueError> {
         let entry = 2 * self.width + at * (self.width + 2);
         let offset = number(self.bytes, entry, self.width)?;
         let length = number(self.bytes, entry + self.width, 2)?;
@@ -109,7 +109,7 @@ impl<'a> Container<'a> {
     }
 
     /// Returns the type and bytes of an element. Small values are inlined in the entry.
-    pub fn element(&self, at: usize) -> Result<(u8, &'a [u8]), ValueError> {
+    pub(crate) fn element(&self, at: usize) -> Result<(u8, &'a [u8]), ValueError> {
         let keys = if self.is_object { self.count * (self.width + 2) } else { 0 };
         let entry = 2 * self.width + keys + at * (self.width + 1);
         let kind = *self.bytes.get(entry).ok_or(corrupt("a JSON entry within its container"))?;
@@ -126,7 +126,7 @@ impl<'a> Container<'a> {
 }
 
 /// Whether the value is inlined in its entry.
-pub fn is_inline(kind: u8, width: usize) -> bool {
+pub(crate) fn is_inline(kind: u8, width: usize) -> bool {
     matches!(kind, LITERAL | INT16 | UINT16) || (width == 4 && matches!(kind, INT32 | UINT32))
 }
 
@@ -137,7 +137,7 @@ fn number(bytes: &[u8], at: usize, width: usize) -> Result<usize, ValueError> {
     Ok(raw.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
 }
 
-pub fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], ValueError> {
+pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], ValueError> {
     bytes
         .first_chunk()
         .copied()
@@ -145,7 +145,7 @@ pub fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], ValueError> {
 }
 
 /// Reads a length (seven bits per byte, least significant first, at most five bytes), followed by that many bytes.
-pub fn length_prefixed(bytes: &[u8]) -> Result<&[u8], ValueError> {
+pub(crate) fn length_prefixed(bytes: &[u8]) -> Result<&[u8], ValueError> {
     let mut length = 0;
     for (at, byte) in bytes.iter().take(5).enumerate() {
         length |= usize::from(byte & 0x7f) << (7 * at);
@@ -282,7 +282,7 @@ impl Walker {
 }
 
 /// The text of an opaque DECIMAL.
-pub fn decimal(bytes: &[u8]) -> Result<String, ValueError> {
+pub(crate) fn decimal(bytes: &[u8]) -> Result<String, ValueError> {
     match bytes {
         [precision, scale, digits @ ..] => decimal::to_text(*precision, *scale, digits),
         _ => Err(corrupt("a JSON decimal")),
@@ -290,12 +290,12 @@ pub fn decimal(bytes: &[u8]) -> Result<String, ValueError> {
 }
 
 /// An opaque DATE, DATETIME or TIMESTAMP.
-pub fn date_time(bytes: &[u8]) -> Result<DateTimeValue, ValueError> {
+pub(crate) fn date_time(bytes: &[u8]) -> Result<DateTimeValue, ValueError> {
     let packed = u64::from_le_bytes(fixed(bytes)?);
     Ok(packed_date_time(packed >> 24, micros(packed)))
 }
 
-pub fn time(bytes: &[u8]) -> Result<TimeValue, ValueError> {
+pub(crate) fn time(bytes: &[u8]) -> Result<TimeValue, ValueError> {
     let packed = i64::from_le_bytes(fixed(bytes)?);
     let size = packed.unsigned_abs();
     Ok(packed_time(packed < 0, size >> 24, micros(size)))
@@ -376,7 +376,7 @@ pub mod tests {
     }
 
     /// Documents that MySQL 9.7.4 wrote to its binlog, each with the text that `SELECT` returned for it.
-    pub const FROM_THE_SERVER: &[(&str, &str)] = &[
+    pub(crate) const FROM_THE_SERVER: &[(&str, &str)] = &[
         (
             "0003009400190001001a0001001b000100001c000239000c880061627303001d0019000000190001001a00030004000004010004020078226b0a09004f0005010005feff0b1f000b27000b2f00073700073b000a3f000a47000000000000000c407dc39425ad49b254000000000000f03f7011010090eefeff00f2052a01000000ffffffffffffffff0b71225c200109f09f98802f",
             r#"{"a": {"": null, "x": true, "\"k\n": false}, "b": [1, -2, 3.5, 1e100, 1.0, 70000, -70000, 5000000000, 18446744073709551615], "s": "q\"\\ \u0001\t😀/"}"#,
@@ -387,7 +387,7 @@ pub mod tests {
         ),
     ];
 
-    pub fn bytes(hex: &str) -> Vec<u8> {
+    pub(crate) fn bytes(hex: &str) -> Vec<u8> {
         data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap()
     }
 

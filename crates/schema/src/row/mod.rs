@@ -2,14 +2,21 @@
 
 pub mod auto_increment;
 pub mod cascade;
-pub mod change;
+mod change;
 pub mod constant;
 pub mod decimal;
-pub mod error;
+pub(crate) mod error;
 pub mod image;
-pub mod jsonb;
+pub(crate) mod jsonb;
 pub mod key;
-pub mod layout;
-pub mod minimal_image;
-pub mod temporal;
-pub mod value;
+pub(crate) mod layout;
+mod minimal_image;
+pub(crate) mod temporal;
+pub(crate) mod value;
+
+pub use change::{Change, Key, memory_bytes};
+pub use error::ValueError;
+pub use layout::{Row, RowError, RowLayout, is_set};
+pub use minimal_image::MinimalImages;
+pub use temporal::{DateTimeValue, TimeValue};
+pub use value::{Value, little_endian, signed_little_endian};

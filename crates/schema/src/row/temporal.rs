@@ -65,15 +65,15 @@ impl DateTimeValue {
 }
 
 /// Narrows a number that has already been masked to fit.
-pub fn low8(value: u64) -> u8 {
+pub(crate) fn low8(value: u64) -> u8 {
     (value & 0xff) as u8
 }
 
-pub fn low16(value: u64) -> u16 {
+pub(crate) fn low16(value: u64) -> u16 {
     (value & 0xffff) as u16
 }
 
-pub fn packed_time(is_negative: bool, packed: u64, micros: u32) -> TimeValue {
+pub(crate) fn packed_time(is_negative: bool, packed: u64, micros: u32) -> TimeValue {
     TimeValue {
         is_negative,
         hours: low16(packed >> 12 & 0x3ff),
@@ -83,7 +83,7 @@ pub fn packed_time(is_negative: bool, packed: u64, micros: u32) -> TimeValue {
     }
 }
 
-pub fn packed_date_time(packed: u64, micros: u32) -> DateTimeValue {
+pub(crate) fn packed_date_time(packed: u64, micros: u32) -> DateTimeValue {
     let year_month = packed >> 22;
     DateTimeValue {
         year: low16(year_month / 13),

@@ -1,7 +1,10 @@
 //! The text of SQL statements: tokens, names, versioned comments and character sets.
 
-pub mod charset;
-pub mod client_charset;
+pub(crate) mod charset;
+mod client_charset;
 pub mod name;
 pub mod token;
 pub mod versioned_comment;
+
+pub use charset::{Charset, DEVIATIONS};
+pub use client_charset::needs_conversion;

@@ -23,7 +23,7 @@ pub struct ParseMode {
 
 impl ParseMode {
     /// Whether `"` quotes identifiers rather than strings.
-    pub fn has_ansi_quotes(self) -> bool {
+    pub(crate) fn has_ansi_quotes(self) -> bool {
         self.sql_mode & ANSI_QUOTES != 0
     }
 
@@ -53,7 +53,7 @@ impl Escapes {
     /// Every setting that a session can have.
     pub const ALL: [Self; 3] = [Self::Strings, Self::SingleQuoted, Self::Nowhere];
 
-    pub fn apply_in(self, quote: char) -> bool {
+    pub(crate) fn apply_in(self, quote: char) -> bool {
         match self {
             Self::Strings => quote != '`',
             Self::SingleQuoted => quote == '\'',
@@ -244,7 +244,7 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '$' || c > '\u{7f}'
 }
 
-pub fn is_line_comment(rest: &str) -> bool {
+pub(crate) fn is_line_comment(rest: &str) -> bool {
     rest.strip_prefix("--")
         .is_some_and(|after| after.is_empty() || after.starts_with(|c: char| is_space(c) || c.is_ascii_control()))
 }
@@ -267,7 +267,7 @@ fn versioned(rest: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the text up to the closing quote, with doubled quotes unescaped, and the remaining input.
-pub fn quoted(rest: &str, quote: char, has_escapes: bool) -> (String, &str) {
+pub(crate) fn quoted(rest: &str, quote: char, has_escapes: bool) -> (String, &str) {
     let mut content = String::new();
     let mut chars = rest.char_indices();
     while let Some((at, c)) = chars.next() {

@@ -1,11 +1,19 @@
 //! Tables: the layout of their rows, and the form that they have on the target.
 
 pub mod compatibility;
-pub mod mapping;
-pub mod recomputation;
+mod mapping;
+mod recomputation;
 pub mod reshape;
-pub mod schema;
-pub mod serialization;
+pub(crate) mod schema;
+mod serialization;
 pub mod shards;
 pub mod target_table;
-pub mod transform;
+pub(crate) mod transform;
+
+pub use mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
+pub use recomputation::{add_inputs, is_computable};
+pub use schema::{Cascade, Column, ColumnKind, RowKey, SchemaId, Storage, TableSchema, TableState};
+pub use transform::{
+    ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, ColumnRole, Constant, Mask, OnDelete, Transforms, combined_masks,
+    timestamp_bytes,
+};

@@ -208,7 +208,7 @@ impl Transforms {
     }
 
     /// Whether the target's storage engine gives a row the right values when it repeats a foreign key's cascade.
-    pub fn allows_cascades(&self) -> bool {
+    pub(crate) fn allows_cascades(&self) -> bool {
         self.added_columns().all(|(_, role, _)| role == ColumnRole::Constant)
     }
 }

@@ -3,11 +3,11 @@
 //! The sentence combines the result of `peer_cluster::health` with details from the status. It is written for an operator who was woken
 //! by an alert, so it uses the names from the job file and avoids our internal terms.
 
+use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
-use peer_cluster::health::summary::JobPhase;
-use peer_cluster::job_table::record::HoldKind;
-use peer_replication::job::status::{Activity, LockWait};
-use peer_replication::stream::lag::BEHIND_MS;
+use peer_cluster::job_table::HoldKind;
+use peer_replication::job::{Activity, LockWait};
+use peer_replication::stream::BEHIND_MS;
 use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
 
 use crate::commands::inspect::explain::title;
@@ -242,10 +242,10 @@ fn failed(view: &StatusView, now: &str) -> String {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use peer_cluster::health::summary::Desired;
-    use peer_cluster::job_table::task_report::RetryReport;
-    use peer_replication::diagnostic::error_code::ErrorCode;
-    use peer_replication::job::status::{ErrorRepetition, ErrorReport, LockHolder};
+    use peer_cluster::health::Desired;
+    use peer_cluster::job_table::RetryReport;
+    use peer_replication::diagnostic::ErrorCode;
+    use peer_replication::job::{ErrorRepetition, ErrorReport, LockHolder};
 
     use super::*;
     use crate::commands::inspect::status::{FailureView, HoldView};

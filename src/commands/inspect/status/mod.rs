@@ -9,36 +9,31 @@ pub(crate) mod problem;
 use std::sync::LazyLock;
 
 use futures_util::future::join_all;
-use peer_cluster::access::role::Role;
-use peer_cluster::cutover::state::{Cutover, CutoverPhase};
+use peer_cluster::access::Role;
+use peer_cluster::cutover::{Cutover, CutoverPhase};
 use peer_cluster::health::evaluation::JobHealth;
-use peer_cluster::health::stages::JobStages;
-use peer_cluster::health::summary::{Desired, JobPhase, JobSummary};
+use peer_cluster::health::{Desired, JobPhase, JobStages, JobSummary};
 use peer_cluster::job_table::merge::EffectiveState;
-use peer_cluster::job_table::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
-use peer_cluster::job_table::register::Register;
-use peer_cluster::job_table::remedy_commands;
-use peer_cluster::job_table::task_report::{RetryReport, TaskReport};
+use peer_cluster::job_table::{
+    HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, Register, RetryReport, TaskReport, remedy_commands,
+};
 use peer_cluster::membership::member::{name_of, with_names};
-use peer_cluster::placement::explanation::Explanation;
+use peer_cluster::placement::Explanation;
 use peer_cluster::placement::ranking::Ranking;
-use peer_replication::apply::commit_sizes::RecentCommits;
-use peer_replication::apply::row_by_row::{Reason, RowByRow};
-use peer_replication::apply::writer_limit::WriterLimit;
-use peer_replication::cutover::server_command::SourceViolation;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::apply::{Reason, RecentCommits, RowByRow, WriterLimit};
+use peer_replication::cutover::SourceViolation;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
 use peer_replication::job::database::address;
-use peer_replication::job::spec::{SinkSpec, Task};
-use peer_replication::job::status::{
-    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkStatus, SourcePhase,
-    SourceStatus, TableProgress, TaskTotals,
+use peer_replication::job::{
+    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkSpec, SinkStatus,
+    SourcePhase, SourceStatus, TableProgress, Task, TaskTotals,
 };
 use peer_replication::redactable;
 use peer_replication::stream::retention::BinlogReport;
 use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
-use peer_replication::verify::continuous::ContinuousReport;
+use peer_replication::verify::ContinuousReport;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 //! `headline` names the problem, and `status_text` prints its detail and fix.
 
 use peer_cluster::health::evaluation::JobSituation;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::status::ErrorReport;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::ErrorReport;
 
 use crate::commands::inspect::status::StatusView;
 

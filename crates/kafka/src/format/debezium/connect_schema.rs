@@ -20,30 +20,30 @@ pub(super) struct ConnectSchema {
 }
 
 impl ConnectSchema {
-    pub fn new(kind: &'static str) -> Self {
+    pub(crate) fn new(kind: &'static str) -> Self {
         Self { kind, ..Self::default() }
     }
 
     /// Returns the schema of a Kafka Connect logical type, with the schema version set to 1.
-    pub fn logical(kind: &'static str, name: impl Into<String>) -> Self {
+    pub(crate) fn logical(kind: &'static str, name: impl Into<String>) -> Self {
         Self::new(kind).named(name, Some(1))
     }
 
-    pub fn array(items: Self) -> Self {
+    pub(crate) fn array(items: Self) -> Self {
         Self {
             elements: vec![("items", items)],
             ..Self::new("array")
         }
     }
 
-    pub fn string_map() -> Self {
+    pub(crate) fn string_map() -> Self {
         Self {
             elements: vec![("keys", Self::new("string")), ("values", Self::new("string"))],
             ..Self::new("map")
         }
     }
 
-    pub fn named(self, name: impl Into<String>, version: Option<u8>) -> Self {
+    pub(crate) fn named(self, name: impl Into<String>, version: Option<u8>) -> Self {
         Self {
             name: Some(name.into()),
             version,
@@ -51,39 +51,39 @@ impl ConnectSchema {
         }
     }
 
-    pub fn optional(self) -> Self {
+    pub(crate) fn optional(self) -> Self {
         Self {
             is_optional: true,
             ..self
         }
     }
 
-    pub fn doc(mut self, doc: &str) -> Self {
+    pub(crate) fn doc(mut self, doc: &str) -> Self {
         self.doc = Some(doc.to_owned());
         self
     }
 
     /// Adds a parameter unless its value is `None`.
-    pub fn parameter(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+    pub(crate) fn parameter(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
         self.parameters.extend(value.map(|value| (name, value.to_string())));
         self
     }
 
-    pub fn with_default(self, default: Option<JsonWriter>) -> Self {
+    pub(crate) fn with_default(self, default: Option<JsonWriter>) -> Self {
         Self { default, ..self }
     }
 
-    pub fn field(mut self, name: &str, mut schema: Self) -> Self {
+    pub(crate) fn field(mut self, name: &str, mut schema: Self) -> Self {
         schema.field = Some(name.to_owned());
         self.fields.push(schema);
         self
     }
 
-    pub fn required_fields(self, kind: &'static str, names: &[&str]) -> Self {
+    pub(crate) fn required_fields(self, kind: &'static str, names: &[&str]) -> Self {
         names.iter().fold(self, |all, name| all.field(name, Self::new(kind)))
     }
 
-    pub fn optional_fields(self, kind: &'static str, names: &[&str]) -> Self {
+    pub(crate) fn optional_fields(self, kind: &'static str, names: &[&str]) -> Self {
         names
             .iter()
             .fold(self, |all, name| all.field(name, Self::new(kind).optional()))
@@ -121,12 +121,12 @@ impl ToJson for ConnectSchema {
 pub(super) struct PayloadWrapper(Option<JsonWriter>);
 
 impl PayloadWrapper {
-    pub fn new(has_schemas: bool, schema: impl FnOnce() -> ConnectSchema) -> Self {
+    pub(crate) fn new(has_schemas: bool, schema: impl FnOnce() -> ConnectSchema) -> Self {
         Self(has_schemas.then(|| JsonWriter::new(schema())))
     }
 
     /// Writes the wrapper around the payload that `write_payload` writes, and returns that callback's result.
-    pub fn write<T>(&self, json: &mut JsonWriter, write_payload: impl FnOnce(&mut JsonWriter) -> T) -> T {
+    pub(crate) fn write<T>(&self, json: &mut JsonWriter, write_payload: impl FnOnce(&mut JsonWriter) -> T) -> T {
         let Some(schema) = &self.0 else { return write_payload(json) };
         let result = write_payload(json.raw("{").member("schema", schema).name("payload"));
         json.raw("}");
@@ -134,7 +134,7 @@ impl PayloadWrapper {
     }
 
     /// Returns a wrapped JSON object whose fields are written by `write_members`.
-    pub fn object(&self, write_members: impl FnOnce(&mut JsonWriter)) -> JsonWriter {
+    pub(crate) fn object(&self, write_members: impl FnOnce(&mut JsonWriter)) -> JsonWriter {
         let mut json = JsonWriter::default();
         self.write(&mut json, |json| {
             write_members(json.raw("{"));

@@ -1,6 +1,6 @@
 //! Debezium's transaction and heartbeat topics, and the code shared by all topics that carry no table rows.
 
-use peer_replication::job::kafka::spec::RecordSpec;
+use peer_replication::job::kafka::RecordSpec;
 use peer_replication::job::kafka::topic::sanitized;
 
 use crate::format::debezium::connect_schema::{ConnectSchema, PayloadWrapper};
@@ -21,7 +21,12 @@ pub(super) struct ControlTopic {
 }
 
 impl ControlTopic {
-    pub fn new(spec: &RecordSpec, topic: usize, (key_name, key_field): (&str, &'static str), value: ConnectSchema) -> Self {
+    pub(crate) fn new(
+        spec: &RecordSpec,
+        topic: usize,
+        (key_name, key_field): (&str, &'static str),
+        value: ConnectSchema,
+    ) -> Self {
         let key = || ConnectSchema::logical("struct", key_name).required_fields("string", &[key_field]);
         Self {
             topic,
@@ -32,7 +37,7 @@ impl ControlTopic {
     }
 
     /// Returns a record for partition 0. `write_members` writes the JSON fields of the record's value.
-    pub fn record(&self, key: impl ToJson, write_members: impl FnOnce(&mut JsonWriter)) -> Record {
+    pub(crate) fn record(&self, key: impl ToJson, write_members: impl FnOnce(&mut JsonWriter)) -> Record {
         let key = self.key.object(|json| {
             json.member(self.key_field, key);
         });
@@ -50,7 +55,7 @@ impl ControlTopic {
 pub(super) struct TransactionTopic(ControlTopic);
 
 impl TransactionTopic {
-    pub fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
         let name = format!("{}.transaction", sanitized(&spec.topic_prefix));
         let topic = topics.add(name, "the transactions", false)?;
         let table = ConnectSchema::logical("struct", "event.collection")
@@ -66,13 +71,13 @@ impl TransactionTopic {
         Ok(Self(ControlTopic::new(spec, topic, key, value)))
     }
 
-    pub fn begin(&self, transaction: &TransactionEvents, source: &RecordSource<'_>) -> Record {
+    pub(crate) fn begin(&self, transaction: &TransactionEvents, source: &RecordSource<'_>) -> Record {
         self.record("BEGIN", transaction, source, |json| {
             json.null_member("event_count").null_member("data_collections");
         })
     }
 
-    pub fn end(&self, transaction: &TransactionEvents, source: &RecordSource<'_>) -> Record {
+    pub(crate) fn end(&self, transaction: &TransactionEvents, source: &RecordSource<'_>) -> Record {
         let tables = transaction.events_by_table().iter().map(|(table, events)| {
             JsonWriter::object(|json| {
                 json.member("data_collection", table).member("event_count", events);
@@ -109,7 +114,7 @@ pub(super) struct HeartbeatTopic {
 }
 
 impl HeartbeatTopic {
-    pub fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
         let name = spec.heartbeat_topic();
         let key = ("io.debezium.connector.common.ServerNameKey", "serverName");
         let value =
@@ -120,7 +125,7 @@ impl HeartbeatTopic {
         })
     }
 
-    pub fn record(&self, now_us: u64) -> Record {
+    pub(crate) fn record(&self, now_us: u64) -> Record {
         self.topic.record(&self.server_name, |json| {
             json.member("ts_ms", now_us / 1000);
         })

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peer_replication::job::kafka::spec::{ContextHeaders, DebeziumSpec, DebeziumVersion, RecordSpec};
-use peer_schema::row::error::ValueError;
+use peer_replication::job::kafka::{ContextHeaders, DebeziumSpec, DebeziumVersion, RecordSpec};
+use peer_schema::row::ValueError;
 
 use crate::format::debezium::control_topic::{HeartbeatTopic, TransactionTopic};
 use crate::format::debezium::field::DebeziumField;
@@ -20,7 +20,7 @@ use crate::format::topic_list::TopicList;
 use crate::format::transaction::EventOrder;
 
 #[derive(Debug)]
-pub struct DebeziumEnvelope {
+pub(crate) struct DebeziumEnvelope {
     spec: DebeziumSpec,
     tables: Vec<DebeziumTable>,
     source_block: SourceBlock,
@@ -31,7 +31,7 @@ pub struct DebeziumEnvelope {
 }
 
 impl DebeziumEnvelope {
-    pub fn new(spec: &RecordSpec, tables: &[RecordTable], topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(spec: &RecordSpec, tables: &[RecordTable], topics: &mut TopicList) -> Result<Self, FormatError> {
         let options = &spec.debezium;
         Ok(Self {
             spec: options.clone(),

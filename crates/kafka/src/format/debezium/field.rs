@@ -2,9 +2,9 @@
 //! (docs/reference/kafka-formats.md#types).
 
 use data_encoding::{BASE64, BASE64URL, HEXLOWER};
-use peer_replication::job::kafka::spec::{BinaryMode, DebeziumSpec, DebeziumVersion, DecimalMode, TimeMode, UnsignedMode};
-use peer_schema::row::error::ValueError;
-use peer_schema::table::schema::ColumnKind;
+use peer_replication::job::kafka::{BinaryMode, DebeziumSpec, DebeziumVersion, DecimalMode, TimeMode, UnsignedMode};
+use peer_schema::row::ValueError;
+use peer_schema::table::ColumnKind;
 
 use crate::format::column::{Datum, RecordColumn, vector_elements};
 use crate::format::debezium::connect_schema::ConnectSchema;
@@ -25,11 +25,11 @@ pub(super) struct DebeziumField<'a> {
 }
 
 impl<'a> DebeziumField<'a> {
-    pub fn new(column: &'a RecordColumn, spec: &'a DebeziumSpec) -> Self {
+    pub(crate) fn new(column: &'a RecordColumn, spec: &'a DebeziumSpec) -> Self {
         Self { column, spec }
     }
 
-    pub fn schema(self, has_source_type: bool) -> ConnectSchema {
+    pub(crate) fn schema(self, has_source_type: bool) -> ConnectSchema {
         let declared = self.column.declaration();
         let mut schema = self.type_schema().with_default(self.default());
         if self.column.is_nullable() {
@@ -49,7 +49,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Returns the default value for the column's schema, if there is one.
-    pub fn default(self) -> Option<JsonWriter> {
+    pub(crate) fn default(self) -> Option<JsonWriter> {
         let datum = self.column.default()?;
         // Kafka Connect cannot read a schema in which a struct has a default.
         if matches!(datum, Datum::Temporal(..)) && self.spec.time == TimeMode::Structured {
@@ -60,7 +60,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Writes a value. If the value must be represented as NULL, writes nothing and returns false.
-    pub fn write(self, datum: Datum<'_>, json: &mut JsonWriter) -> Result<bool, ValueError> {
+    pub(crate) fn write(self, datum: Datum<'_>, json: &mut JsonWriter) -> Result<bool, ValueError> {
         match datum {
             Datum::Int(number) if self.is_boolean() => json.value(number != 0),
             Datum::Int(number) => json.value(number),
@@ -94,14 +94,14 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Describes the values of this column that the `time` mode cannot represent; `None` if it is lossless.
-    pub fn time_loss(self) -> Option<&'static str> {
+    pub(crate) fn time_loss(self) -> Option<&'static str> {
         let (kind, digits) = TemporalKind::of(self.column.kind())?;
         time_mode::loss(self.spec.time, kind, digits)
     }
 
     /// Returns a description of how the job's type settings distort this column's values, and the setting that would avoid
     /// it. Returns `None` if the values are exact.
-    pub fn warning(self) -> Option<(String, &'static str)> {
+    pub(crate) fn warning(self) -> Option<(String, &'static str)> {
         match self.column.kind() {
             kind if *kind == ColumnKind::BIGINT_UNSIGNED && !self.is_precise_bigint() => Some((
                 "is BIGINT UNSIGNED: values of 2^63 and above are written as negative numbers".into(),

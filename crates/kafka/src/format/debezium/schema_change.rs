@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use data_encoding::HEXUPPER;
-use peer_replication::job::kafka::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use peer_replication::job::kafka::topic::sanitized;
-use peer_replication::stream::schema_change::DdlKind;
+use peer_replication::job::kafka::{DebeziumSpec, DebeziumVersion, RecordSpec};
+use peer_replication::stream::DdlKind;
 use peer_schema::sql::name::{TableName, quoted};
 use peer_schema::sql::token::{Escapes, tokens};
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema};
 
 use crate::format::column::members;
 use crate::format::debezium::connect_schema::ConnectSchema;
@@ -43,7 +43,7 @@ struct Statement<'a> {
 }
 
 impl SchemaChangeTopic {
-    pub fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
         let topic = topics.add(sanitized(&spec.topic_prefix), "the schema changes", true)?;
         let key = ("io.debezium.connector.mysql.SchemaChangeKey", "databaseName");
         let source_block = SourceBlock::new(spec);
@@ -55,13 +55,13 @@ impl SchemaChangeTopic {
     }
 
     /// Returns the records that drop and create the copied tables.
-    pub fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
+    pub(crate) fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
         let record = |statement: &Statement<'_>| self.record(statement, Some(ChunkPosition::default()), source);
         Statement::for_copy(copied, all).iter().map(record).collect()
     }
 
     /// Returns the records of a statement in the binlog.
-    pub fn schema_change(&self, event: &SchemaEvent<'_>, source: &RecordSource<'_>) -> Vec<Record> {
+    pub(crate) fn schema_change(&self, event: &SchemaEvent<'_>, source: &RecordSource<'_>) -> Vec<Record> {
         if event.kind == DdlKind::Truncate && self.spec.compat != DebeziumVersion::V2_5 {
             return Vec::new();
         }

@@ -1,6 +1,6 @@
 //! The `source` field of Debezium's row and schema change records, which describes where an event comes from.
 
-use peer_replication::job::kafka::spec::{DebeziumVersion, RecordSpec};
+use peer_replication::job::kafka::{DebeziumVersion, RecordSpec};
 
 use crate::format::debezium::connect_schema::ConnectSchema;
 use crate::format::json_writer::{JsonWriter, ToJson};
@@ -24,7 +24,7 @@ pub(super) struct SourceBlock {
 }
 
 impl SourceBlock {
-    pub fn new(spec: &RecordSpec) -> Self {
+    pub(crate) fn new(spec: &RecordSpec) -> Self {
         let version = match spec.debezium.compat {
             DebeziumVersion::V2_5 => "2.5.4.Final",
             DebeziumVersion::V3_3 => "3.3.0.Final",
@@ -43,7 +43,7 @@ impl SourceBlock {
         }
     }
 
-    pub fn schema(&self) -> ConnectSchema {
+    pub(crate) fn schema(&self) -> ConnectSchema {
         let labels = if self.is_release_3 {
             "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"
         } else {
@@ -72,7 +72,13 @@ impl SourceBlock {
     }
 
     /// Writes the `source` field. The caller passes the GTID as text, so that it is formatted only once per transaction.
-    pub fn write(&self, subject: EventSubject<'_>, source: &RecordSource<'_>, gtid: Option<impl ToJson>, json: &mut JsonWriter) {
+    pub(crate) fn write(
+        &self,
+        subject: EventSubject<'_>,
+        source: &RecordSource<'_>,
+        gtid: Option<impl ToJson>,
+        json: &mut JsonWriter,
+    ) {
         json.member("source", &self.opening)
             .member("ts_ms", source.commit_us / 1000)
             .member("snapshot", snapshot_label(subject.place))

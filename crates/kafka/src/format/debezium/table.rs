@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::job::kafka::spec::{DebeziumSpec, DebeziumVersion, NameAdjustment, RecordSpec};
 use peer_replication::job::kafka::topic::TopicTemplate;
+use peer_replication::job::kafka::{DebeziumSpec, DebeziumVersion, NameAdjustment, RecordSpec};
 
 use crate::format::column::RecordColumn;
 use crate::format::debezium::connect_schema::{ConnectSchema, PayloadWrapper};
@@ -23,7 +23,7 @@ pub(super) struct DebeziumTable {
 }
 
 impl DebeziumTable {
-    pub fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
+    pub(crate) fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
         let options = &spec.debezium;
         let columns = table.columns();
         check_columns(table, options)?;

@@ -1,7 +1,7 @@
 //! How dates and times are written under each value of Debezium's `time.precision.mode`: the schemas, the values, and which
 //! values cannot be represented.
 
-use peer_replication::job::kafka::spec::TimeMode;
+use peer_replication::job::kafka::TimeMode;
 
 use crate::format::debezium::connect_schema::ConnectSchema;
 use crate::format::json_writer::JsonWriter;

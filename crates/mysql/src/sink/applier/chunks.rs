@@ -3,11 +3,8 @@
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
-use peer_replication::stream::item::{Chunk, Item};
-use peer_replication::stream::progress_edit::ProgressEdit;
-use peer_replication::stream::resync_step::{ResyncStep, StepContent};
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::stream::{Chunk, Item, ProgressEdit, ResyncStep, StepContent, TransactionSet};
+use peer_schema::table::{SchemaId, TableSchema};
 use tracing::info;
 
 use crate::schema::inspect::TABLES_PER_BATCH;

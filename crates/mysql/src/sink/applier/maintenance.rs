@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use peer_flow::sink::meter::SinkMeter;
+use peer_flow::sink::SinkMeter;
 use peer_flow::timer::next_aligned;
 use tokio::time::{Instant, sleep_until};
 
@@ -19,7 +19,7 @@ const QUIET_MAX: Duration = Duration::from_millis(1500);
 const TRIGGERS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub struct Maintenance {
+pub(crate) struct Maintenance {
     due_at: Instant,
     triggers_at: Instant,
     heartbeat_at: Instant,
@@ -38,21 +38,21 @@ impl Default for Maintenance {
 
 impl Maintenance {
     /// Waits until `run` is due. Cancel safe.
-    pub async fn due(&self) {
+    pub(crate) async fn due(&self) {
         sleep_until(self.due_at).await;
     }
 
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         Instant::now() >= self.due_at
     }
 
     /// Records a commit. Like a heartbeat, a commit shows other peers that the owner is alive.
-    pub fn committed(&mut self) {
+    pub(crate) fn committed(&mut self) {
         self.heartbeat_at = Instant::now();
     }
 
     /// Runs the maintenance that is due. `is_between` means that nothing is in flight and no transaction is open.
-    pub async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
+    pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
         let now = Instant::now();
         self.due_at = next_aligned(POLL_INTERVAL);
         meter.set_writer_limit(target.queue().writer_limit());

@@ -17,11 +17,9 @@ use std::time::Duration;
 
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, Sink, SinkReporter, StreamEnd};
-use peer_replication::stream::item::{CopyPlan, Item};
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{CopyPlan, CopyRow, Item, Progress, TransactionSet};
 use peer_schema::row::auto_increment;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +31,7 @@ use crate::sink::target::{Target, TargetEvent};
 const REPORT_TABLES_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub struct Applier<'a> {
+pub(crate) struct Applier<'a> {
     pipeline: ApplyPipeline<'a>,
     /// The tables announced before the start of a new job; `None` if the target already has progress.
     first_tables: Option<Vec<TableSchema>>,
@@ -42,7 +40,7 @@ pub struct Applier<'a> {
 
 impl<'a> Applier<'a> {
     /// Creates an applier for a stream that starts at the target's progress.
-    pub fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
+    pub(crate) fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             pipeline: ApplyPipeline::new(target, job, report),
@@ -51,7 +49,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Applies items until the stream ends, the target fails or `stop` is cancelled. A commit in progress is completed.
-    pub async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
+    pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
         let policy = self.pipeline.job().limits.conflict_policy();
         self.pipeline.target().tables().set_policy(policy);
         self.pipeline.report_scope();

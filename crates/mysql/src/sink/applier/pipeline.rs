@@ -4,15 +4,11 @@
 
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
-use peer_flow::sink::meter::{Committed, SinkMeter};
-use peer_flow::sink::{ApplyJob, ItemReceiver, ReceivedItem, Sink, SinkReporter};
-use peer_replication::apply::group::{Group, Grouper};
+use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
+use peer_replication::apply::{Group, Grouper};
 use peer_replication::ids::Seq;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::{Chunk, TxnPart};
-use peer_replication::stream::progress::{CopyRow, Progress};
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
+use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::maintenance::Maintenance;

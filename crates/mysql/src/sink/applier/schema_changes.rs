@@ -1,17 +1,13 @@
 //! Applies changes to the definitions of tables, and to the job's selection of tables. Nothing may be in flight.
 
 use peer_flow::error::FlowError;
-use peer_replication::ddl::policy::DdlAction;
+use peer_replication::ddl::DdlAction;
 use peer_replication::ddl::takeover::ApprovalReason;
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::ddl_without_effect;
 use peer_replication::redactable;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::progress_edit::{ListEdit, Resumption};
-use peer_replication::stream::schema_change::Ddl;
-use peer_replication::stream::scope_change::ScopeChange;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::table::schema::TableSchema;
+use peer_replication::stream::{CopyRow, Ddl, ListEdit, Resumption, ScopeChange, TransactionSet};
+use peer_schema::table::TableSchema;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 

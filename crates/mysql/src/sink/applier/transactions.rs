@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
-use peer_replication::job::status::LargeTransaction;
-use peer_replication::stream::item::{Item, TxnPart};
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::LargeTransaction;
+use peer_replication::stream::{Item, TxnPart};
+use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::pipeline::ApplyPipeline;

@@ -12,21 +12,14 @@ use peer_flow::byte_channel::channel;
 use peer_flow::error::FlowError;
 use peer_flow::join::unwrap_join;
 use peer_flow::sink::ApplyJob;
-use peer_flow::source::series::ReaderSeries;
+use peer_flow::source::ReaderSeries;
 use peer_replication::apply::concurrent::{KeyChange, Resolution, RowVersion, resolve};
-use peer_replication::apply::conflict::{OnConflict, RowCheck};
-use peer_replication::apply::group::Group;
-use peer_replication::apply::group_tables::{GroupTable, GroupTables};
-use peer_replication::apply::net_effect::TableEffect;
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::item::TxnPart;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
-use peer_schema::row::cascade;
-use peer_schema::row::change::{Change, Key};
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::apply::{Group, GroupTable, GroupTables, OnConflict, RowCheck, TableEffect};
+use peer_replication::stream::{
+    BinlogPosition, Origin, PositionForm, ReaderEvent, SourceId, TransactionId, TransactionSet, TxnPart, is_at_or_after,
+};
+use peer_schema::row::{Change, Key, Row, cascade};
+use peer_schema::table::SchemaId;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -55,7 +48,7 @@ const QUEUE_BATCHES: usize = 64;
 
 /// Changes made locally on the target, up to the point to which its binary log has been read.
 #[derive(Debug)]
-pub struct LocalWrites {
+pub(crate) struct LocalWrites {
     journal: Arc<Mutex<Journal>>,
     read: watch::Receiver<BinlogPosition>,
     /// The task that reads the binlog; `None` once its error has been returned.
@@ -66,7 +59,7 @@ pub struct LocalWrites {
 }
 
 /// Where to begin reading the target's binary log.
-pub struct FollowStart {
+pub(crate) struct FollowStart {
     after: TransactionSet,
     /// The acknowledged set, if the log cannot be read from there because it was purged or the target was restored. `after` is then the
     /// end of the log, and earlier changes are unknown.
@@ -79,7 +72,7 @@ impl FollowStart {
     /// # Errors
     /// The log has a gap that the reverse job has passed. That job has then resolved concurrent changes that this job cannot see. If it
     /// is stuck in the gap instead, its resynchronization will make the sites equal.
-    pub async fn find(
+    pub(crate) async fn find(
         owner: &mut Owner,
         acknowledged: &TransactionSet,
         reverse_position: Option<&TransactionSet>,
@@ -117,13 +110,13 @@ pub(super) fn log_gap_error(owner: &mut Owner, missing: String) -> Error {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeKind {
+pub(crate) enum ChangeKind {
     Any,
     /// A change whose rows the binary log does not show: a cascade or a statement.
     Unlogged,
 }
 
-pub struct ResolvedChange {
+pub(crate) struct ResolvedChange {
     pub resolution: Resolution,
     /// The winning row; `None` if the row is to be deleted.
     pub winner: Option<Row>,
@@ -133,7 +126,7 @@ pub struct ResolvedChange {
 
 impl LocalWrites {
     /// Starts reading the target's binary log.
-    pub async fn follow(
+    pub(crate) async fn follow(
         job: &ApplyJob,
         owner: &Owner,
         tables: &GroupTables,
@@ -197,12 +190,12 @@ impl LocalWrites {
     }
 
     /// Returns the acknowledged set after which the log could not be read; `None` if all changes in transit are known.
-    pub fn gap(&self) -> Option<&TransactionSet> {
+    pub(crate) fn gap(&self) -> Option<&TransactionSet> {
         self.gap.as_ref()
     }
 
     /// Returns a future that completes when the binlog has been read up to its current end, or reading has failed.
-    pub async fn caught_up(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
+    pub(crate) async fn caught_up(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
         let end = binlog_end(control).await?;
         let mut read = self.read.clone();
         Ok(async move { read.wait_for(|read| is_at_or_after(read, &end)).await.is_ok() })
@@ -210,7 +203,7 @@ impl LocalWrites {
 
     /// Waits until every change committed before this call has been read. For rows that the caller has locked, all changes are
     /// then known.
-    pub async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
         let is_read = timeout(LOCKED_WAIT_MAX, self.caught_up(control).await?).await;
         if is_read == Ok(true) {
             return Ok(());
@@ -227,7 +220,7 @@ impl LocalWrites {
     }
 
     /// Whether any row in this group was also changed on the target before the source knew about that change.
-    pub async fn collides(&self, group: &Group) -> Result<bool, Error> {
+    pub(crate) async fn collides(&self, group: &Group) -> Result<bool, Error> {
         let journal = self.journal.lock().await;
         for (part, change) in group.changes_in_order() {
             if journal.is_concurrent(part.acknowledged.as_deref(), change)? {
@@ -238,12 +231,12 @@ impl LocalWrites {
     }
 
     /// Whether the row that `change` affects was also changed on the target before the source knew about that change.
-    pub async fn is_concurrent(&self, acknowledged: Option<&TransactionSet>, change: &Change) -> Result<bool, Error> {
+    pub(crate) async fn is_concurrent(&self, acknowledged: Option<&TransactionSet>, change: &Change) -> Result<bool, Error> {
         self.journal.lock().await.is_concurrent(acknowledged, change)
     }
 
     /// Whether the table may have a local change of this kind that is not in `acknowledged`.
-    pub async fn has_change_in_transit(&self, table: SchemaId, kind: ChangeKind, acknowledged: &TransactionSet) -> bool {
+    pub(crate) async fn has_change_in_transit(&self, table: SchemaId, kind: ChangeKind, acknowledged: &TransactionSet) -> bool {
         let journal = self.journal.lock().await;
         let logged = journal.last_changes.get(&table).filter(|_| kind == ChangeKind::Any);
         let mut changes = logged
@@ -255,7 +248,7 @@ impl LocalWrites {
 
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
     /// received all of the target's changes to the row.
-    pub async fn resolve(
+    pub(crate) async fn resolve(
         &self,
         policy: OnConflict,
         part: &TxnPart,
@@ -302,7 +295,7 @@ impl LocalWrites {
 
     /// Discards the local changes in `acknowledged`. The source already has them, so they cannot be concurrent with any source
     /// transaction that is still to arrive.
-    pub async fn forget(&self, acknowledged: &TransactionSet) {
+    pub(crate) async fn forget(&self, acknowledged: &TransactionSet) {
         let mut journal = self.journal.lock().await;
         journal.versions.forget(acknowledged);
         journal.applied.forget(acknowledged);
@@ -311,7 +304,11 @@ impl LocalWrites {
 
 /// Returns statements that lock the rows for which a group's changes have no net effect. The group's own statements lock all its
 /// other rows.
-pub fn lock_statements(group: &Group, tables: &TargetTables, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+pub(crate) fn lock_statements(
+    group: &Group,
+    tables: &TargetTables,
+    limits: StatementLimits,
+) -> Result<Vec<CheckedStatement>, Error> {
     let mut net: BTreeMap<(SchemaId, Key), (KeyChange, Option<Row>)> = BTreeMap::new();
     for (_, change) in group.changes_in_order() {
         for touched in key_changes(tables.folding(), change)? {
@@ -329,7 +326,7 @@ pub fn lock_statements(group: &Group, tables: &TargetTables, limits: StatementLi
 ///
 /// `keys` must be sorted by table. A missing row is locked by inserting and deleting it, because a gap lock would block inserts
 /// by other sessions.
-pub fn lock_keys(
+pub(crate) fn lock_keys(
     keys: &[(SchemaId, KeyChange)],
     tables: &TargetTables,
     limits: StatementLimits,
@@ -367,7 +364,7 @@ pub fn lock_keys(
 }
 
 /// Returns the effect of a change on each key that it touches.
-pub fn key_changes(tables: &GroupTables, change: &Change) -> Result<Vec<KeyChange>, Error> {
+pub(crate) fn key_changes(tables: &GroupTables, change: &Change) -> Result<Vec<KeyChange>, Error> {
     let table = table_of(tables, change.table())?;
     KeyChange::all_of(table, change).map_err(|error| Error::bad_row(&table.schema.name, error))
 }

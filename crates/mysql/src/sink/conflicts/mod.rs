@@ -1,8 +1,8 @@
 //! Detects and resolves conflicts between a change and the row in the target (docs/guides/conflicts.md).
 
-pub mod local_writes;
-pub mod resolver;
-pub mod row_conflict;
-pub mod row_display;
-pub mod row_versions;
-pub mod stale_tables;
+pub(crate) mod local_writes;
+pub(crate) mod resolver;
+mod row_conflict;
+pub(crate) mod row_display;
+mod row_versions;
+pub(crate) mod stale_tables;

@@ -8,22 +8,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use peer_flow::sink::ApplyJob;
-use peer_replication::apply::bisector::Bisector;
 use peer_replication::apply::concurrent::KeyChange;
-use peer_replication::apply::conflict::{
-    CONFLICTS_KEPT, Conflict, ConflictKind, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck,
+use peer_replication::apply::{
+    Bisector, CONFLICTS_KEPT, Conflict, ConflictKind, ConflictPolicy, Group, OnConflict, PAIR_CONFLICTS_KEPT, RowCheck,
 };
-use peer_replication::apply::group::Group;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::Seq;
-use peer_replication::job::resolve_request::ResolveRequest;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::item::TxnPart;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::resync_step::ResyncStep;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_schema::row::change::Change;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::ResolveRequest;
+use peer_replication::stream::{BinlogPosition, CopyRow, ResyncStep, TransactionSet, TxnPart};
+use peer_schema::row::Change;
+use peer_schema::table::SchemaId;
 
 use crate::error::Error;
 use crate::sink::committed_progress::NextProgress;
@@ -41,7 +35,7 @@ use crate::sink::target_tables::TargetTables;
 
 /// The conflicts of one transaction. All are counted, but only the latest are kept.
 #[derive(Debug, Default)]
-pub struct RowConflicts {
+pub(crate) struct RowConflicts {
     kept: VecDeque<RowConflict>,
     count: u64,
     /// Whether a conflict pauses the job. If so, the resolved conflicts are not counted, because their resolutions are rolled
@@ -71,14 +65,14 @@ impl RowConflicts {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 }
 
 /// Changes among which there may be conflicts.
 #[derive(Clone, Copy, Debug)]
-pub enum ReplayedRows<'a> {
+pub(crate) enum ReplayedRows<'a> {
     Copied(&'a [Change]),
     /// The result of a comparison, and the target's transactions that the source had applied at that point.
     Compared(&'a [Change], Option<&'a TransactionSet>),
@@ -86,7 +80,7 @@ pub enum ReplayedRows<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct SourceTransaction<'a> {
+pub(crate) struct SourceTransaction<'a> {
     /// The transaction; empty for a row of the copy.
     pub gtid: &'a str,
     /// The transaction's end position in the source's binlog.
@@ -95,7 +89,7 @@ pub struct SourceTransaction<'a> {
 
 impl SourceTransaction<'_> {
     /// Returns a placeholder for rows of the copy, which belong to no transaction.
-    pub fn for_copy() -> Self {
+    pub(crate) fn for_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,
@@ -108,7 +102,7 @@ impl SourceTransaction<'_> {
 }
 
 /// Returns whether a single row may have caused the failure: a wrong count, or a row that the server rejected.
-pub fn is_row_error(failure: &GroupFailure) -> bool {
+pub(crate) fn is_row_error(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
@@ -118,7 +112,7 @@ pub fn is_row_error(failure: &GroupFailure) -> bool {
 
 /// What the resolver keeps between transactions.
 #[derive(Debug, Default)]
-pub struct ConflictState {
+pub(crate) struct ConflictState {
     /// The job has a `reverse_job`.
     is_paired: bool,
     /// The tracker of the target's local writes. `None` unless the job has a `reverse_job` and the stream has reported which of
@@ -135,7 +129,7 @@ pub struct ConflictState {
 }
 
 impl ConflictState {
-    pub fn new(is_paired: bool) -> Self {
+    pub(crate) fn new(is_paired: bool) -> Self {
         Self {
             is_paired,
             ..Self::default()
@@ -143,39 +137,39 @@ impl ConflictState {
     }
 
     /// Whether the job has a `reverse_job`. Its groups are then committed one after the other.
-    pub fn is_paired(&self) -> bool {
+    pub(crate) fn is_paired(&self) -> bool {
         self.is_paired
     }
 
-    pub fn set_resolve_request(&mut self, order: Option<ResolveRequest>) {
+    pub(crate) fn set_resolve_request(&mut self, order: Option<ResolveRequest>) {
         self.resolve_request = order;
     }
 
-    pub fn set_reverse_position(&mut self, applied: Option<TransactionSet>) {
+    pub(crate) fn set_reverse_position(&mut self, applied: Option<TransactionSet>) {
         self.reverse_position = applied;
     }
 
     /// Forgets what depends on the tables of the stream, and stops following the target's own changes.
-    pub fn forget_tables(&mut self) {
+    pub(crate) fn forget_tables(&mut self) {
         self.local_writes = None;
         self.stale = StaleTables::default();
     }
 
-    pub fn stale(&mut self) -> &mut StaleTables {
+    pub(crate) fn stale(&mut self) -> &mut StaleTables {
         &mut self.stale
     }
 }
 
 /// Borrowed from `Target` for one operation.
 #[derive(Debug)]
-pub struct ConflictResolver<'a> {
+pub(crate) struct ConflictResolver<'a> {
     committer: &'a mut Committer,
     tables: &'a mut TargetTables,
     state: &'a mut ConflictState,
 }
 
 impl<'a> ConflictResolver<'a> {
-    pub fn new(committer: &'a mut Committer, tables: &'a mut TargetTables, state: &'a mut ConflictState) -> Self {
+    pub(crate) fn new(committer: &'a mut Committer, tables: &'a mut TargetTables, state: &'a mut ConflictState) -> Self {
         Self {
             committer,
             tables,
@@ -184,7 +178,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Starts following the target's own changes after `acknowledged`, unless they are already being followed.
-    pub async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &TransactionSet) -> Result<(), Error> {
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &TransactionSet) -> Result<(), Error> {
         let (owner, progress) = self.committer.owner_and_progress();
         let progress = progress.get();
         // The reverse job may have been given a new position, from which the log can be read.
@@ -203,7 +197,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Returns a future that completes when the target's own changes up to now have been read; `None` if they are not followed.
-    pub async fn local_writes_caught_up(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+    pub(crate) async fn local_writes_caught_up(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
         let Some(local) = &self.state.local_writes else {
             return Ok(None);
         };
@@ -212,7 +206,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// Fails if a row in this group also has a local change on the target that the source had not yet received when it changed
     /// the row. Call it after the group's statements have run in the open transaction.
-    pub async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
+    pub(crate) async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
@@ -230,7 +224,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Like `Committer::try_commit`, but checks the target's own changes before the COMMIT.
-    pub async fn try_commit_group(
+    pub(crate) async fn try_commit_group(
         &mut self,
         group: &Group,
         statements: &[CheckedStatement],
@@ -264,7 +258,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Applies `change` to the state of a table that is being resynchronized, and returns the new state.
-    pub async fn stale_table(
+    pub(crate) async fn stale_table(
         self,
         id: SchemaId,
         change: impl FnOnce(&mut StaleTable) -> Result<(), Error>,
@@ -282,7 +276,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Fails with a retryable error if another writer has joined the table since its ownership was determined.
-    pub async fn require_ownership(&mut self, id: SchemaId) -> Result<(), Error> {
+    pub(crate) async fn require_ownership(&mut self, id: SchemaId) -> Result<(), Error> {
         let now = StaleTable::load(self.committer, id).await?;
         if self.state.stale.get(self.committer, id).await?.ownership == now.ownership {
             return Ok(());
@@ -294,7 +288,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Fails if a resynchronization that no operator has asked for could overwrite local changes that never reached the source.
-    pub fn require_known_local_writes(&mut self, id: SchemaId) -> Result<(), Error> {
+    pub(crate) fn require_known_local_writes(&mut self, id: SchemaId) -> Result<(), Error> {
         let table = self.committer.committed().table(id)?;
         if table.state.is_resync_requested || self.state.local_writes.as_ref().is_none_or(|local| local.gap().is_none()) {
             return Ok(());
@@ -308,7 +302,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// Fails with a retryable error if the table has a local change of this kind that the source had not received, because a stale row
     /// could not be told from that change. Call it after the rows have been read or locked.
-    pub async fn require_no_change_in_transit(
+    pub(crate) async fn require_no_change_in_transit(
         &mut self,
         id: SchemaId,
         kind: ChangeKind,
@@ -331,7 +325,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
-    pub async fn write_compared(
+    pub(crate) async fn write_compared(
         &mut self,
         step: &ResyncStep,
         changes: &[Change],
@@ -384,7 +378,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Commits changes row by row, and retries after a lock conflict.
-    pub async fn apply_row_by_row(
+    pub(crate) async fn apply_row_by_row(
         &mut self,
         rows: ReplayedRows<'_>,
         transaction: SourceTransaction<'_>,
@@ -423,7 +417,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Writes changes inside the open transaction. Conflicting changes are written individually, and the others in batches.
-    pub async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
+    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
         self.state.replayed_gtid.clear();
         self.state.replayed_acknowledged = match rows {
             ReplayedRows::Copied(_) => None,
@@ -661,7 +655,7 @@ impl<'a> ConflictResolver<'a> {
 
     /// Ends the transaction if a conflict pauses the job. Everything is then rolled back, the conflicts are recorded, and the
     /// first conflict is returned as the error.
-    pub async fn decide(
+    pub(crate) async fn decide(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
@@ -686,7 +680,7 @@ impl<'a> ConflictResolver<'a> {
     }
 
     /// Writes the records of the resolved conflicts, and commits. After an error the transaction may be open.
-    pub async fn commit_resolved(
+    pub(crate) async fn commit_resolved(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,

@@ -9,16 +9,15 @@ use std::time::Duration;
 use mysql_async::Value;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::concurrent::{KeyChange, Resolution};
-use peer_replication::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
-use peer_replication::apply::group_tables::GroupTables;
-use peer_replication::apply::net_effect::{NetEffect, TableEffect};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::apply::{
+    ConflictKind, ConflictPolicy, GroupTables, NetEffect, OnConflict, RowCheck, RowDisplay, SourceChange, TableEffect,
+};
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_schema::quote;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
+use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, SchemaId};
+use peer_schema::table::{Column, SchemaId};
 use tracing::warn;
 
 use crate::canonical::{self, RowEncoder};
@@ -59,7 +58,7 @@ enum Attempt {
 
 /// The outcome of writing a change to a table that may have stale rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StaleWrite {
+pub(crate) enum StaleWrite {
     /// The change found the rows that it expected.
     Clean,
     Corrected,
@@ -73,7 +72,7 @@ pub enum StaleWrite {
 }
 
 #[derive(Debug)]
-pub struct RowConflict {
+pub(crate) struct RowConflict {
     pub kind: ConflictKind,
     pub table: TableName,
     pub key: String,
@@ -90,7 +89,7 @@ pub struct RowConflict {
 
 impl RowConflict {
     /// Returns the conflict as the error that pauses the job. `others` counts the further conflicts in its transaction.
-    pub fn error(&self, gtid: &str, others: u64) -> Error {
+    pub(crate) fn error(&self, gtid: &str, others: u64) -> Error {
         let row = MismatchedRow {
             table: self.table.clone(),
             kind: self.kind,
@@ -109,7 +108,7 @@ impl RowConflict {
 }
 
 /// Writes the changes of one table one by one, and inspects the rows that conflict with them.
-pub struct RowWriter<'a> {
+pub(crate) struct RowWriter<'a> {
     pub apply: &'a mut ApplySession,
     pub owner: &'a Owner,
     pub table: &'a TargetTable,
@@ -134,7 +133,7 @@ struct BlockingRows {
 impl RowWriter<'_> {
     /// Applies one change. If it conflicts, resolves the conflict according to the policy and returns the conflict. If the policy
     /// is to pause, the source's row is written anyway, so that later changes in the transaction find the rows they expect.
-    pub async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
+    pub(crate) async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
         let mut effect = NetEffect::default();
         effect
             .push(self.tables, change.clone())
@@ -195,7 +194,7 @@ impl RowWriter<'_> {
 
     /// Applies one change to a table that is being resynchronized, whatever the table has under the change's keys
     /// (docs/algorithms/resync.md#changes).
-    pub async fn apply_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
+    pub(crate) async fn apply_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
         self.apply.session().execute("SAVEPOINT stale").await?;
         let written = match self.write_over_stale(change, displacement).await {
             // A stale child row can block a cascade. The child tables are compared after this one.
@@ -420,7 +419,7 @@ impl RowWriter<'_> {
 
     /// Locks a key until the transaction ends, whether or not a row has it. A gap lock would block other sessions' inserts, so a
     /// missing row is inserted and deleted again. Returns true if the row's presence or absence matches what the change expects.
-    pub async fn lock(&mut self, table: SchemaId, change: &KeyChange) -> Result<bool, Error> {
+    pub(crate) async fn lock(&mut self, table: SchemaId, change: &KeyChange) -> Result<bool, Error> {
         let row = change.before.as_ref().unwrap_or_else(|| change.row());
         if self.has_row(&self.sql.key_condition(row)?).await? || !change.is_whole {
             return Ok(change.before.is_some());
@@ -437,7 +436,7 @@ impl RowWriter<'_> {
 
     /// Writes the winning row for a key that both sites changed concurrently. If another row has one of its unique values, the
     /// job must pause.
-    pub async fn write_resolved(
+    pub(crate) async fn write_resolved(
         &mut self,
         table: SchemaId,
         change: &KeyChange,

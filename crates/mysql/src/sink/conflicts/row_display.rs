@@ -6,13 +6,11 @@
 use std::fmt::Write as _;
 
 use data_encoding::HEXLOWER;
-use peer_replication::apply::conflict::RowDisplay;
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::verify::report::ColumnDifference;
+use peer_replication::apply::{GroupTable, RowDisplay};
+use peer_replication::verify::ColumnDifference;
 use peer_schema::json::stored_text::{self, VERBATIM};
-use peer_schema::row::layout::Row;
-use peer_schema::row::value::Value;
-use peer_schema::table::schema::{Column, ColumnKind};
+use peer_schema::row::{Row, Value};
+use peer_schema::table::{Column, ColumnKind};
 use serde_json::Value as Json;
 
 use crate::sink::rows::literal;
@@ -28,7 +26,7 @@ const COLUMNS_MAX: usize = 10;
 const UTF8: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
 
 /// Formats a row for display, or the reason why it cannot be decoded.
-pub fn display(table: &GroupTable, row: &Row) -> RowDisplay {
+pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
     let mut values = Vec::with_capacity(table.schema.columns.len());
     if let Err(error) = table.layout.split(&row.0, &mut values) {
         return unreadable(&error.to_string());
@@ -48,7 +46,7 @@ pub fn display(table: &GroupTable, row: &Row) -> RowDisplay {
 }
 
 /// Returns the columns whose values differ between two rows of a table. Generated columns are skipped.
-pub fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
+pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
     let (Ok(ours), Ok(theirs)) = (table.layout.values(source), table.layout.values(target)) else {
         return Vec::new();
     };
@@ -70,7 +68,7 @@ pub fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<Column
         .collect()
 }
 
-pub fn unreadable(reason: &str) -> RowDisplay {
+pub(crate) fn unreadable(reason: &str) -> RowDisplay {
     RowDisplay(vec![("…".into(), format!("not readable: {reason}").into())])
 }
 

@@ -3,25 +3,23 @@
 //! Used by `sink::conflicts::local_writes`. The data grows while the link is down, so it is kept in spill maps.
 
 use bytes::{Buf, BufMut, Bytes};
-use peer_flow::disk::spill::SpillFolder;
-use peer_flow::disk::spill_map::SpillMap;
+use peer_flow::disk::{SpillFolder, SpillMap};
 use peer_flow::error::FlowError;
 use peer_replication::apply::concurrent::RowVersion;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_schema::row::change::Key;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::stream::{TransactionId, TransactionSet};
+use peer_schema::row::{Key, Row};
+use peer_schema::table::SchemaId;
 
 /// Row versions in two generations, so that old versions can be discarded all at once, without a search.
 #[derive(Debug)]
-pub struct RowVersions {
+pub(crate) struct RowVersions {
     folder: SpillFolder,
     /// The two generations, newest first. Each is paired with the set of transactions whose rows it stores.
     generations: [(SpillMap, TransactionSet); 2],
 }
 
 impl RowVersions {
-    pub fn new(folder: SpillFolder) -> Self {
+    pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             generations: [(); 2].map(|()| (SpillMap::new(folder.clone()), TransactionSet::default())),
             folder,
@@ -29,21 +27,21 @@ impl RowVersions {
     }
 
     /// Records the latest version of a row. May block on disk I/O.
-    pub fn put(&mut self, table: SchemaId, key: &Key, version: &RowVersion) -> Result<(), FlowError> {
+    pub(crate) fn put(&mut self, table: SchemaId, key: &Key, version: &RowVersion) -> Result<(), FlowError> {
         let (map, gtids) = &mut self.generations[0];
         gtids.add(&version.gtid);
         Ok(map.insert(encode_key(table, key), encode(version))?)
     }
 
     /// Returns the newest version of a row; `None` if none is known.
-    pub fn get(&self, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, FlowError> {
+    pub(crate) fn get(&self, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, FlowError> {
         let key = encode_key(table, key);
         let found = self.generations.iter().find_map(|(map, _)| map.get(&key).transpose());
         Ok(found.transpose()?.map(|bytes| decode(bytes.into())))
     }
 
     /// Discards the older generation if the other site has acknowledged all of its transactions.
-    pub fn forget(&mut self, acknowledged: &TransactionSet) {
+    pub(crate) fn forget(&mut self, acknowledged: &TransactionSet) {
         if self.generations[1].1.is_subset_of(acknowledged) {
             self.generations[1] = (SpillMap::new(self.folder.clone()), TransactionSet::default());
             self.generations.swap(0, 1);

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use peer_replication::resync::definition::has_same_order;
 use peer_replication::resync::ownership::{OwnedRows, TableOwnership};
-use peer_schema::definition::index::{Index, IndexKind};
+use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::overflow_condition;
-use peer_schema::table::schema::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -22,7 +22,7 @@ use crate::source::chunks::chunk_reader::filter_sql;
 use crate::source::chunks::key_range;
 
 #[derive(Clone, Debug)]
-pub struct StaleTable {
+pub(crate) struct StaleTable {
     /// The result of `TableSchema::owned_part`.
     pub table: Arc<TableSchema>,
     pub ownership: TableOwnership,
@@ -44,7 +44,7 @@ pub struct StaleTable {
 
 /// Which rows a written row may displace, as SQL conditions.
 #[derive(Clone, Debug)]
-pub struct Displacement {
+pub(crate) struct Displacement {
     /// Whether an insert may overwrite a row with the same key.
     pub may_overwrite: bool,
     /// Whether two keys that the target regards as equal are known to be equal on the source.
@@ -57,7 +57,7 @@ pub struct Displacement {
 
 impl StaleTable {
     /// Reads what the target has now.
-    pub async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
+    pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
         let (owner, progress) = committer.owner_and_progress();
         let source = progress.table(id)?;
         let table = source.owned_part(None);
@@ -99,24 +99,24 @@ impl StaleTable {
     }
 
     /// Records that the chunk that ends at `high` has been summarized.
-    pub fn set_summarized(&mut self, high: Option<&Key>) -> Result<(), Error> {
+    pub(crate) fn set_summarized(&mut self, high: Option<&Key>) -> Result<(), Error> {
         self.unsummarized = rows_after(&self.table, high)?;
         Ok(())
     }
 
     /// Records that the chunk that ends at `high` is being written.
-    pub fn set_written(&mut self, high: Option<&Key>) -> Result<(), Error> {
+    pub(crate) fn set_written(&mut self, high: Option<&Key>) -> Result<(), Error> {
         self.unwritten = rows_after(&self.table, high)?;
         Ok(())
     }
 
     /// The condition for the rows that can be read.
-    pub fn encodable_rows(&self) -> String {
+    pub(crate) fn encodable_rows(&self) -> String {
         format!("({}) IS NOT TRUE", self.overflow.as_deref().unwrap_or("FALSE"))
     }
 
     /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
-    pub fn displacement(&self, is_compared: bool) -> Displacement {
+    pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
         let ownership = &self.ownership;
         let may_delete = ownership.rows != OwnedRows::None;
         let is_restorable = self.is_ordered && ownership.has_all_columns();
@@ -143,7 +143,7 @@ fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> 
 
 /// Valid for one stream, and until the tables' definitions change.
 #[derive(Debug, Default)]
-pub struct StaleTables {
+pub(crate) struct StaleTables {
     tables: HashMap<SchemaId, StaleTable>,
     is_invalidated: bool,
     /// The table whose unique keys must be relaxed before the next stream.
@@ -151,7 +151,7 @@ pub struct StaleTables {
 }
 
 impl StaleTables {
-    pub async fn get(&mut self, committer: &mut Committer, id: SchemaId) -> Result<&mut StaleTable, Error> {
+    pub(crate) async fn get(&mut self, committer: &mut Committer, id: SchemaId) -> Result<&mut StaleTable, Error> {
         if let Entry::Vacant(entry) = self.tables.entry(id) {
             entry.insert(StaleTable::load(committer, id).await?);
         }
@@ -159,28 +159,28 @@ impl StaleTables {
     }
 
     /// Forgets a table whose resynchronization has ended or begins again.
-    pub fn forget(&mut self, id: SchemaId) {
+    pub(crate) fn forget(&mut self, id: SchemaId) {
         self.tables.remove(&id);
     }
 
     /// Records that a row of this table cannot be written. Returns whether relaxing its unique keys may help.
-    pub fn block(&mut self, id: SchemaId) -> bool {
+    pub(crate) fn block(&mut self, id: SchemaId) -> bool {
         let keys = self.tables.get(&id).map(|stale| stale.relaxable_keys.clone());
         self.blocked = keys.filter(|keys| !keys.is_empty()).map(|keys| (id, keys));
         self.blocked.is_some()
     }
 
-    pub fn take_blocked(&mut self) -> Option<(SchemaId, Vec<Index>)> {
+    pub(crate) fn take_blocked(&mut self) -> Option<(SchemaId, Vec<Index>)> {
         self.blocked.take()
     }
 
     /// Records that a row was deleted from a range that has been summarized.
-    pub fn invalidate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.is_invalidated = true;
     }
 
     /// Whether the comparisons in progress may be wrong, so that the sink must subscribe again.
-    pub fn is_invalidated(&self) -> bool {
+    pub(crate) fn is_invalidated(&self) -> bool {
         self.is_invalidated
     }
 }

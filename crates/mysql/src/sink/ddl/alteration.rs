@@ -9,31 +9,26 @@ use mysql_async::prelude::Queryable;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
 use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, verdict};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::remedy::Remedy;
+use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
 use peer_replication::resync::ownership::{TableOwnership, skips_writes};
-use peer_replication::stream::progress::{CopyRow, ExistingRowsAction};
-use peer_replication::stream::schema_change::{DdlStep, key_differs};
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::column::{ColumnDefault, ColumnDefinition};
+use peer_replication::stream::{CopyRow, DdlStep, ExistingRowsAction, key_differs};
 use peer_schema::definition::compare::{
     DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
 };
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::safety::{Circumstances, row_risk, unportable_columns};
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::{
+    ChangeIntent, Circumstances, ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition,
+    row_risk, unportable_columns,
+};
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::stable_hash::hex256;
 use peer_schema::table::compatibility::keep_wider_columns;
-use peer_schema::table::mapping::TableMap;
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::shards::{self, OtherShard, ShardChange};
+use peer_schema::table::{TableMap, TableSchema};
 use tracing::{info, warn};
 
 use crate::error::{Error, Fix};

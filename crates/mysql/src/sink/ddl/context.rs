@@ -1,22 +1,17 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
 use itertools::Itertools;
-use peer_replication::ddl::outcome::DdlOutcome;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::ddl::DdlOutcome;
+use peer_replication::diagnostic::Fault;
 use peer_replication::ids::JobId;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::scope::table_map::with_map;
-use peer_replication::stream::schema_change::{Ddl, DdlStep};
-use peer_schema::definition::TableDefinition;
+use peer_replication::scope::{ProtectedSchemas, TableSelector, with_map};
+use peer_replication::stream::{Ddl, DdlStep};
 use peer_schema::definition::compare::DefinitionDifference;
-use peer_schema::definition::safety::unportable_columns;
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::translate::for_target;
+use peer_schema::definition::{ServerVersion, TableDefinition, for_target, unportable_columns};
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use peer_schema::table::target_table::staging_name;
 
 use crate::error::Error;
@@ -29,7 +24,7 @@ use crate::sink::tables::shared::{self, SharedTableWriter};
 const SHOWN_MAX: usize = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DdlMode {
+pub(crate) enum DdlMode {
     Apply,
     /// The target is left unchanged, and later rows include only the columns that both sides have.
     Skip,

@@ -13,15 +13,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::scope::protected_schemas::shadow_schema;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::safety::unportable_columns;
+use peer_replication::scope::shadow_schema;
+use peer_schema::definition::{TableDefinition, unportable_columns};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::{hash64, hex256};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -39,7 +38,7 @@ const DROPS_PER_BATCH: usize = 100;
 const PREFIX: &str = "peer_try_";
 
 #[derive(Debug, Default)]
-pub struct DryRunResult {
+pub(crate) struct DryRunResult {
     /// Number of tables that the server accepts.
     pub taken: usize,
     pub refused: Vec<RejectedTable>,
@@ -48,7 +47,7 @@ pub struct DryRunResult {
 }
 
 #[derive(Debug)]
-pub struct RejectedTable {
+pub(crate) struct RejectedTable {
     /// The table's index in the list of tables to try.
     pub at: usize,
     /// The server's error, with scratch names replaced by the job's names.
@@ -61,7 +60,7 @@ pub struct RejectedTable {
 ///
 /// # Errors
 /// Nothing could be tested, because the account lacks the privilege to create the schema or the connection was lost.
-pub async fn dry_run(
+pub(crate) async fn dry_run(
     endpoint: &DatabaseSpec,
     meta: &Meta,
     tables: &[TableSchema],

@@ -1,10 +1,10 @@
 //! Changes the foreign keys of child tables where the target does not follow a change of their parent by itself.
 
-use peer_schema::definition::constraint::ForeignKey;
+use peer_schema::definition::ForeignKey;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::schema::inspect;

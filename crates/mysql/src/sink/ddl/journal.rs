@@ -9,8 +9,7 @@ use itertools::Itertools;
 use peer_replication::ddl::takeover::Attempt;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, Seq};
-use peer_replication::stream::schema_change::Ddl;
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::stream::{Ddl, TransactionId};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
@@ -28,7 +27,7 @@ const REFUSED: &str = "refused";
 
 /// A schema change that was started but not marked as done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intent {
+pub(crate) struct Intent {
     /// Sequence number of the commit that wrote the intent.
     pub seq: Seq,
     pub gtid: String,
@@ -37,7 +36,7 @@ pub struct Intent {
 }
 
 /// Returns the job's unfinished schema change, if any.
-pub async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
+pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
     let sql = format!(
         "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
         meta.job_rows("ddl_journal", job)
@@ -122,14 +121,14 @@ pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Transac
 
 /// The names of a job's marker table before and after a RENAME.
 #[derive(Clone, Debug)]
-pub struct Marker {
+pub(crate) struct Marker {
     meta: Meta,
     before: String,
     after: String,
 }
 
 impl Marker {
-    pub fn new(meta: &Meta, job: &JobId) -> Self {
+    pub(crate) fn new(meta: &Meta, job: &JobId) -> Self {
         let hash = hex256(job.to_string().as_bytes());
         let name = |state: &str| format!("ddl_{state}_{}", &hash[..24]);
         Self {
@@ -161,7 +160,7 @@ impl Marker {
         format!("RENAME TABLE {}", all.join(", "))
     }
 
-    pub async fn remove(&self, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn remove(&self, session: &mut Session) -> Result<(), Error> {
         let before = self.meta.table(&self.before);
         let after = self.meta.table(&self.after);
         let sql = format!("DROP TABLE IF EXISTS {before}, {after}");

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
-use peer_schema::table::mapping::MappedColumn;
 use peer_schema::table::reshape::name_after;
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::target_table::staging_name;
+use peer_schema::table::{MappedColumn, TableSchema};
 
 use crate::error::Error;
 use crate::sink::ddl::context::DdlContext;

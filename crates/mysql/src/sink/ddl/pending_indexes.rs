@@ -9,15 +9,15 @@
 use std::time::Duration;
 
 use peer_flow::join::unwrap_join;
-use peer_replication::copy::deferred_index::{deferred_indexes, plain_indexes};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::copy::{deferred_indexes, plain_indexes};
+use peer_replication::diagnostic::Disposition;
 use peer_replication::redactable;
-use peer_replication::stream::progress::CopyRow;
+use peer_replication::stream::CopyRow;
 use peer_schema::definition::compare::{Likeness, index_likeness};
-use peer_schema::definition::index::{Index, IndexKind};
+use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
@@ -36,7 +36,7 @@ const ONLINE_DDL_ERRORS: [u16; 3] = [1799, 1845, 1846];
 
 /// An ALTER TABLE that is running, or has ended.
 #[derive(Debug)]
-pub struct IndexBuild {
+pub(crate) struct IndexBuild {
     /// The table's name on the source.
     table: TableName,
     /// Whether writes to the table are suspended during the build.
@@ -60,7 +60,7 @@ impl IndexBuild {
     }
 
     /// Waits until the build has ended. Cancel-safe.
-    pub async fn ended(&mut self) {
+    pub(crate) async fn ended(&mut self) {
         if self.outcome.is_none() {
             self.outcome = Some(unwrap_join((&mut self.task).await));
         }
@@ -68,7 +68,7 @@ impl IndexBuild {
 
     /// Records in the job's progress that the table now has its indexes, and returns the table's copy row. Returns `None` if the
     /// server cannot build the indexes online, or if the table no longer has a copy row.
-    pub async fn commit(mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn commit(mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
         self.ended().await;
         committer.owner().forget(self.conn_id).await?;
         match self.outcome {
@@ -98,13 +98,13 @@ impl IndexBuild {
 
 /// The job's tables that lack indexes, and the index build in progress.
 #[derive(Debug, Default)]
-pub struct PendingIndexes {
+pub(crate) struct PendingIndexes {
     build: Option<IndexBuild>,
 }
 
 impl PendingIndexes {
     /// Waits until `proceed` has work to do. `is_due` means that a fully copied table may lack indexes. Cancel-safe.
-    pub async fn due(&mut self, is_due: bool) {
+    pub(crate) async fn due(&mut self, is_due: bool) {
         match &mut self.build {
             Some(build) => build.ended().await,
             None if is_due => {}
@@ -113,13 +113,13 @@ impl PendingIndexes {
     }
 
     /// Returns whether the current index build requires the job to suspend its writes.
-    pub fn is_exclusive(&self) -> bool {
+    pub(crate) fn is_exclusive(&self) -> bool {
         self.build.as_ref().is_some_and(|build| build.is_exclusive)
     }
 
     /// Commits a finished index build and returns its table, or starts the next build. Does not wait for a build. Call this only
     /// while no group is in flight.
-    pub async fn proceed(&mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn proceed(&mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
         let mut next = None;
         let mut is_exclusive = false;
         if let Some(build) = self.build.take_if(|build| build.task.is_finished()) {
@@ -145,7 +145,7 @@ impl PendingIndexes {
 
     /// Returns the next index build to wait for, and starts it if necessary. Called before a change that requires the tables
     /// selected by `is_needed` to have their indexes. Returns `None` if all those tables have their indexes.
-    pub async fn build_before(
+    pub(crate) async fn build_before(
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
         committer: &mut Committer,
@@ -162,7 +162,7 @@ impl PendingIndexes {
 
     /// Kills the running build, because its ALTER would continue after the connection closes. Returns the ID of that
     /// connection.
-    pub async fn end(self, owner: &mut Owner) -> Option<u32> {
+    pub(crate) async fn end(self, owner: &mut Owner) -> Option<u32> {
         let build = self.build?;
         // If the kill fails, the next owner kills the session.
         drop(owner.kill(build.conn_id).await);
@@ -172,7 +172,7 @@ impl PendingIndexes {
 
 /// Drops the plain indexes of newly created tables, but only if the job's progress already marks the table's indexes as deferred.
 /// Indexes that the server refuses to drop are kept.
-pub async fn drop_plain_indexes(made: &[TableName], committer: &mut Committer) -> Result<(), Error> {
+pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Committer) -> Result<(), Error> {
     let is_lacking = |row: &&CopyRow| row.lacks_indexes && made.contains(&row.table);
     let lacking = committer.committed().get().copy.iter().filter(is_lacking);
     for row in lacking.cloned().collect::<Vec<_>>() {
@@ -196,7 +196,7 @@ pub async fn drop_plain_indexes(made: &[TableName], committer: &mut Committer) -
 }
 
 /// Turns unique keys of a table that is being resynchronized into plain indexes. They become unique again after its last chunk.
-pub async fn relax_unique_keys(id: SchemaId, keys: &[Index], committer: &mut Committer) -> Result<(), Error> {
+pub(crate) async fn relax_unique_keys(id: SchemaId, keys: &[Index], committer: &mut Committer) -> Result<(), Error> {
     let progress = committer.committed();
     let table = progress.table(id)?.target_name().clone();
     let at = progress.copy_at(id)?;

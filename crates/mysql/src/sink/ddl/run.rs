@@ -7,22 +7,19 @@
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
-use peer_replication::ddl::outcome::DdlOutcome;
+use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::Seq;
-use peer_replication::job::remedy::Remedy;
+use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::stream::catalog::CatalogChange;
-use peer_replication::stream::progress_edit::ListEdit;
-use peer_replication::stream::schema_change::{Ddl, DdlStep};
+use peer_replication::scope::{ProtectedSchemas, TableSelector};
+use peer_replication::stream::{CatalogChange, Ddl, DdlStep, ListEdit};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tracing::warn;
 
 use crate::error::{Error, Fix};
@@ -40,7 +37,7 @@ const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];
 
 /// The job's settings for one schema change.
 #[derive(Clone, Copy, Debug)]
-pub struct DdlRequest {
+pub(crate) struct DdlRequest {
     pub mode: DdlMode,
     /// Set if an operator must approve the change, whatever it does.
     pub approval: Option<ApprovalReason>,
@@ -52,7 +49,7 @@ pub struct DdlRequest {
 }
 
 #[derive(Debug)]
-pub struct DdlRun {
+pub(crate) struct DdlRun {
     session: Session,
     marker: Marker,
     at: DdlContext,
@@ -70,7 +67,7 @@ pub struct DdlRun {
 
 impl DdlRun {
     /// Opens the session, kills any session of an earlier owner, and reads from the journal how far that owner got.
-    pub async fn begin(
+    pub(crate) async fn begin(
         ddl: &Ddl,
         request: DdlRequest,
         wanted: TableSelector,
@@ -194,7 +191,7 @@ impl DdlRun {
     }
 
     /// Plans the steps, and determines whether an earlier owner has already run them. Does not change the job's tables.
-    pub async fn plan(&mut self) -> Result<(), Error> {
+    pub(crate) async fn plan(&mut self) -> Result<(), Error> {
         let planned = Box::pin(self.plan_steps()).await;
         self.explain_refusal(planned).await
     }
@@ -250,7 +247,7 @@ impl DdlRun {
 
     /// Commits a journal entry for the change before it runs. Does nothing if the entry already exists or if every step is safe
     /// to repeat.
-    pub async fn record_intent(&mut self, committer: &mut Committer) -> Result<(), Error> {
+    pub(crate) async fn record_intent(&mut self, committer: &mut Committer) -> Result<(), Error> {
         let is_needed = self.renames() || self.planned_attempt.is_some();
         if !is_needed || self.attempt.is_begun() {
             return Ok(());
@@ -267,7 +264,7 @@ impl DdlRun {
     }
 
     /// Executes the steps, without a time limit.
-    pub async fn run(&mut self) -> Result<(), Error> {
+    pub(crate) async fn run(&mut self) -> Result<(), Error> {
         let steps = Steps {
             session: &mut self.session,
             at: &mut self.at,
@@ -312,7 +309,7 @@ impl DdlRun {
 
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
     /// that the job is waiting for an operator.
-    pub async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
+    pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
         if self.has_objection {
             return self.record_pause(&[ApprovalReason::Plan], committer).await;
         }
@@ -328,7 +325,7 @@ impl DdlRun {
     }
 
     /// Commits the new definitions and the GTID. Returns the number of the commit, and the changes to the list of tables.
-    pub async fn commit(mut self, committer: &mut Committer) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+    pub(crate) async fn commit(mut self, committer: &mut Committer) -> Result<(Seq, ListEdit<TableSchema>), Error> {
         let renames = self.renames();
         let DdlContext {
             ddl,

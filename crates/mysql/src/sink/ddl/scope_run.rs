@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_replication::copy::deferred_index::deferred_indexes;
+use peer_replication::copy::deferred_indexes;
 use peer_replication::ids::Seq;
 use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::stream::progress::{CopyRow, ExistingRowsAction};
-use peer_replication::stream::scope_change::ScopeChange;
+use peer_replication::stream::{CopyRow, ExistingRowsAction, ScopeChange};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{TableSchema, TableState};
+use peer_schema::table::{TableSchema, TableState};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -67,7 +66,7 @@ impl KeepAlive {
 }
 
 /// Creates the missing tables, then commits the scope change. The scope change is the last item of the current stream.
-pub async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
+pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
     let before = committer.committed().get().clone();
     let mut after: Vec<TableSchema> = before.tables.clone();
     after.retain(|table| !change.affects(&table.name));
@@ -206,7 +205,11 @@ async fn drop_former_constraints(
 
 /// Prepares tables for their copy by emptying them, recreating them or creating their staging tables, as needed. If `stop`
 /// interrupts this, the job's progress still records the remaining work.
-pub async fn clear_tables(committer: &mut Committer, registry: &mut TargetTables, stop: &CancellationToken) -> Result<(), Error> {
+pub(crate) async fn clear_tables(
+    committer: &mut Committer,
+    registry: &mut TargetTables,
+    stop: &CancellationToken,
+) -> Result<(), Error> {
     let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.needs_clearing();
     let copy = committer.committed().get().copy.iter().enumerate();
     let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();

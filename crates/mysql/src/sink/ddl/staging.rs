@@ -3,14 +3,12 @@
 //! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::constraint::CheckConstraint;
+use peer_replication::diagnostic::Disposition;
+use peer_schema::definition::{CheckConstraint, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::reshape;
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::target_table::{retired_name, staging_name};
+use peer_schema::table::{TableSchema, reshape};
 use tracing::warn;
 
 use crate::error::Error;
@@ -65,7 +63,7 @@ pub(super) async fn release_constraints(
 }
 
 /// Replaces the live table with its complete staging table.
-pub async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
     let staging = staging_name(live);
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {

@@ -5,19 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::ddl::outcome::DdlOutcome;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::stream::progress::ExistingRowsAction;
-use peer_replication::stream::schema_change::{DdlKind, DdlStep, Replacement, key_differs};
+use peer_replication::ddl::DdlOutcome;
+use peer_replication::diagnostic::Disposition;
+use peer_replication::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
 use peer_schema::definition::compare::differences;
-use peer_schema::definition::constraint::ForeignKey;
-use peer_schema::definition::safety::doubtful_columns;
+use peer_schema::definition::{ForeignKey, doubtful_columns};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::reshape::name_after;
-use peer_schema::table::schema::TableSchema;
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnRole, TableSchema};
 use tracing::{info, warn};
 
 use crate::error::Error;

@@ -4,11 +4,11 @@
 //! source transaction is committed. Any peer that can reach the target may call `read`. Only a job's newest records are kept.
 //! Records are numbered consecutively, so the highest number is the total count.
 
-use peer_replication::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDisplay, SourceChange};
+use peer_replication::apply::{CONFLICTS_KEPT, Conflict, ConflictList, RowDisplay, SourceChange};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, Seq};
 use peer_replication::job::skip::Skip;
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::stream::TransactionId;
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -19,14 +19,14 @@ use crate::sink::ownership::meta::{Meta, job_condition, job_values};
 pub(super) const PAUSED: &str = "paused";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecordedConflicts {
+pub(crate) struct RecordedConflicts {
     pub last: u64,
     /// The uncommitted transactions that paused the job, each with its number of conflict records. An empty GTID stands for the
     /// copy.
     pub paused: Vec<(String, u64)>,
 }
 
-pub async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result<RecordedConflicts, Error> {
+pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result<RecordedConflicts, Error> {
     let table = meta.table("conflict");
     let sql = format!(
         "SELECT CAST(COALESCE(MAX(number), 0) AS UNSIGNED) FROM {table} WHERE {}",
@@ -44,7 +44,7 @@ pub async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result
 }
 
 /// Returns the statement that inserts a record. `seq` is the number of the commit that the record belongs to.
-pub fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Conflict) -> String {
+pub(crate) fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Conflict) -> String {
     let json = |value: serde_json::Result<String>| quote::text(&value.expect("images hold only JSON values"));
     format!(
         "INSERT INTO {} (job, incarnation, commit_seq, number, schema_name, table_name, kind, source_change, target_rows, recorded_at, \
@@ -69,7 +69,7 @@ pub fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Conflict)
 }
 
 /// Returns the statement that deletes the conflicts that paused this transaction. The retry records them again.
-pub fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
+pub(crate) fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
     format!(
         "DELETE FROM {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.job_rows("conflict", job),
@@ -78,13 +78,13 @@ pub fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
 }
 
 /// Returns the statement that deletes all but the newest records.
-pub fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) -> String {
+pub(crate) fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) -> String {
     let job_rows = meta.job_rows("conflict", job);
     format!("DELETE FROM {job_rows} AND number <= {}", last.saturating_sub(kept))
 }
 
 /// Returns the statement that records that the paused transaction succeeded on retry.
-pub fn resolved_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
+pub(crate) fn resolved_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
     format!(
         "UPDATE {} SET decision = 'resolved' WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.table("conflict"),
@@ -94,7 +94,7 @@ pub fn resolved_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
 }
 
 /// Returns the statement that records that the paused transaction was skipped.
-pub fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Skip) -> String {
+pub(crate) fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Skip) -> String {
     format!(
         "UPDATE {} SET decision = 'skipped', recorded_at = NOW(6), author = {}, reason = {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.table("conflict"),
@@ -106,7 +106,7 @@ pub fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Skip) -> S
 }
 
 /// Returns the record for a skipped transaction that had no earlier conflict.
-pub fn skip_record(number: u64, gtid: &TransactionId, skip: &Skip) -> Conflict {
+pub(crate) fn skip_record(number: u64, gtid: &TransactionId, skip: &Skip) -> Conflict {
     Conflict {
         number,
         kind: "skip".into(),

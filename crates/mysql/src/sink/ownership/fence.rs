@@ -5,8 +5,7 @@
 //! with an older epoch is rejected (`progress_commit`). `registered_session` tracks and kills an owner's sessions.
 
 use peer_replication::ids::{ClusterId, Epoch, JobId, JobInstanceId};
-use peer_replication::ownership::crash_backoff::DEATH_AFTER_MAX;
-use peer_replication::ownership::fence::{AcquireRequest, FenceRow};
+use peer_replication::ownership::{AcquireRequest, DEATH_AFTER_MAX, FenceRow};
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -21,13 +20,13 @@ use crate::sink::ownership::registered_session::{KillWait, explain_blocked_commi
 const BUMP_ATTEMPTS: u32 = 5;
 
 /// Sets up a session for the meta tables.
-pub async fn prepare_control(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
     session.configure(SessionPurpose::Control).await
 }
 
 /// Takes ownership with a new epoch, and kills the sessions of all older owners. If the job was fenced out (`stop --fence`) or
 /// another peer has just taken it, this succeeds only if the caller has already seen the current epoch (`request.epoch_seen`).
-pub async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
+pub(crate) async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
     ensure_row(session, meta, request).await?;
     let Some(epoch) = bump(session, meta, request).await? else {
         return Err(acquire_error(session, meta, request).await?);
@@ -92,7 +91,7 @@ async fn acquire_error(session: &mut Session, meta: &Meta, request: &AcquireRequ
 }
 
 /// Returns how many consecutive previous owners died right after taking the job.
-pub async fn crash_count(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
+pub(crate) async fn crash_count(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
     let sql = format!("SELECT consecutive_crashes FROM {}", meta.job_rows("fence", job));
     Ok(session.first(sql).await?.unwrap_or_default())
 }
@@ -183,7 +182,13 @@ async fn bump_fence_and_progress(session: &mut Session, meta: &Meta, job: &JobId
 /// Releases the job without changing the epoch, so that the next owner can take over at once. All sessions are unregistered
 /// except `ending`, which has been killed but which the next owner must still wait for. Returns false if this owner had lost the
 /// job already.
-pub async fn release(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, ending: Option<u32>) -> Result<bool, Error> {
+pub(crate) async fn release(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    ending: Option<u32>,
+) -> Result<bool, Error> {
     let sql = format!(
         "UPDATE {} SET owner_id = '', owner_name = '' WHERE {} AND epoch = {epoch}",
         meta.table("fence"),

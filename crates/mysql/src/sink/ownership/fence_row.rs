@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use peer_replication::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
-use peer_replication::ownership::fence::FenceRow;
+use peer_replication::ownership::FenceRow;
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -15,7 +15,7 @@ use crate::sink::ownership::meta::Meta;
 pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
 
 /// Returns why a commit was rejected: either a newer owner exists, or the stored progress has an unexpected commit number.
-pub async fn rejection_cause(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
+pub(crate) async fn rejection_cause(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
     let found = read(control, meta, job).await?.map(|row| row.epoch);
     if found == Some(held) {
         return Ok(Error::WrongPredecessor { held });
@@ -23,7 +23,7 @@ pub async fn rejection_cause(control: &mut Session, meta: &Meta, job: &JobId, he
     Ok(Error::FenceLost { held, found })
 }
 
-pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
     type Columns = (String, String, u64, String, String, u64, u64, String, String, Option<i64>);
     let sql = format!(
         "SELECT f.cluster_id, f.job_instance_id, f.epoch, f.owner_id, f.owner_name, f.owner_generation, f.source_epoch, f.source_peer_id, \

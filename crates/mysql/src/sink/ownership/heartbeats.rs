@@ -32,7 +32,7 @@ const GATHER_TIME: Duration = Duration::from_millis(20);
 
 /// An owner's entry. It is served until the owner drops it.
 #[derive(Debug)]
-pub struct Tenure {
+pub(crate) struct Tenure {
     job: JobId,
     epoch: Epoch,
     server_uuid: String,
@@ -45,11 +45,11 @@ pub struct Tenure {
 impl Tenure {
     /// # Errors
     /// The owner has lost the fence, the target has lost a commit, or a round has failed.
-    pub fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    pub fn committed(&self, seq: Seq) {
+    pub(crate) fn committed(&self, seq: Seq) {
         self.seq.store(seq.0, Ordering::Relaxed);
     }
 
@@ -59,7 +59,7 @@ impl Tenure {
 }
 
 #[derive(Debug, Default)]
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     tenures: Mutex<Vec<Weak<Tenure>>>,
     requested: Notify,
     /// Held during a round.
@@ -68,7 +68,7 @@ pub struct Heartbeats {
 
 impl Heartbeats {
     /// Adds an owner that has just taken the fence on the server `server_uuid`.
-    pub fn register(&self, job: JobId, epoch: Epoch, server_uuid: String) -> Arc<Tenure> {
+    pub(crate) fn register(&self, job: JobId, epoch: Epoch, server_uuid: String) -> Arc<Tenure> {
         let tenure = Arc::new(Tenure {
             job,
             epoch,
@@ -82,19 +82,19 @@ impl Heartbeats {
     }
 
     /// Has the next round send a heartbeat for this owner.
-    pub fn request(&self, tenure: &Tenure) {
+    pub(crate) fn request(&self, tenure: &Tenure) {
         tenure.is_heartbeat_due.store(true, Ordering::Relaxed);
         self.requested.notify_one();
     }
 
     /// Withdraws a request, and waits for a heartbeat in flight, which could otherwise recreate the row of a purged job.
-    pub async fn withdraw(&self, tenure: &Tenure) {
+    pub(crate) async fn withdraw(&self, tenure: &Tenure) {
         tenure.is_heartbeat_due.store(false, Ordering::Relaxed);
         drop(self.round.lock().await);
     }
 
     /// Serves the owners on a session of its own, so that heartbeats never wait for the statements of a job.
-    pub async fn run(&self, pool: &Arc<SessionPool>, meta: &Meta) -> Infallible {
+    pub(crate) async fn run(&self, pool: &Arc<SessionPool>, meta: &Meta) -> Infallible {
         let mut session = None;
         loop {
             if timeout(CHECK_INTERVAL, self.requested.notified()).await.is_ok() {

@@ -5,7 +5,7 @@
 
 use itertools::Itertools;
 use peer_replication::ids::JobId;
-use peer_replication::scope::protected_schemas::ProtectedSchemas;
+use peer_replication::scope::ProtectedSchemas;
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -201,17 +201,17 @@ impl Meta {
     }
 
     /// `` `schema`.`table` ``.
-    pub fn table(&self, table: &str) -> String {
+    pub(crate) fn table(&self, table: &str) -> String {
         quote::qualified(&self.schema, table)
     }
 
     /// Returns `TABLE WHERE CONDITION`, which follows `FROM` to select a job's rows in a meta table.
-    pub fn job_rows(&self, table: &str, job: &JobId) -> String {
+    pub(crate) fn job_rows(&self, table: &str, job: &JobId) -> String {
         format!("{} WHERE {}", self.table(table), job_condition(job))
     }
 
     /// The schema's name, unquoted.
-    pub fn schema(&self) -> &str {
+    pub(crate) fn schema(&self) -> &str {
         &self.schema
     }
 
@@ -219,7 +219,7 @@ impl Meta {
     ///
     /// # Errors
     /// `Unsuitable` if the schema's `fence` table belongs to an application or to another version of the meta schema.
-    pub async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
+    pub(crate) async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
         Ok(self.version(session).await?.is_some())
     }
 
@@ -245,7 +245,7 @@ impl Meta {
     }
 
     /// Returns the target schemas that the job must not write to, including the meta schemas of other jobs.
-    pub async fn protected(&self, session: &mut Session) -> Result<ProtectedSchemas, Error> {
+    pub(crate) async fn protected(&self, session: &mut Session) -> Result<ProtectedSchemas, Error> {
         let found = meta_schema::own_schemas(session).await?;
         Ok(ProtectedSchemas::for_job(&self.schema)
             .with(found)
@@ -253,7 +253,7 @@ impl Meta {
     }
 
     /// Creates the schema if it is missing. The CREATE privilege is not needed if the schema already exists.
-    pub async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
         match self.version(session).await?.as_deref() {
             None => self.create(session).await,
             Some(VERSION_1) => self.upgrade(session).await,
@@ -318,12 +318,12 @@ impl Meta {
 }
 
 /// Returns the SQL condition `job = … AND incarnation = …`.
-pub fn job_condition(job: &JobId) -> String {
+pub(crate) fn job_condition(job: &JobId) -> String {
     format!("job = {} AND incarnation = {}", quote::text(&job.name.0), job.incarnation)
 }
 
 /// Returns the job's name and incarnation as SQL, which are the first two values of every row.
-pub fn job_values(job: &JobId) -> String {
+pub(crate) fn job_values(job: &JobId) -> String {
     format!("{}, {}", quote::text(&job.name.0), job.incarnation)
 }
 

@@ -1,12 +1,15 @@
 //! The meta schema of a target: the fence, the progress, the registered sessions and the conflict log (docs/algorithms/fenced-commit.md).
 
 pub mod conflict_store;
-pub mod fence;
-pub mod fence_row;
-pub mod heartbeats;
-pub mod meta;
-pub mod progress_commit;
-pub mod progress_store;
-pub mod registered_session;
-pub mod shared_store;
-pub mod store;
+pub(crate) mod fence;
+pub(crate) mod fence_row;
+pub(crate) mod heartbeats;
+pub(crate) mod meta;
+pub(crate) mod progress_commit;
+pub(crate) mod progress_store;
+pub(crate) mod registered_session;
+pub(crate) mod shared_store;
+pub(crate) mod store;
+
+pub use meta::Meta;
+pub use store::{Ownership, ReportKind};

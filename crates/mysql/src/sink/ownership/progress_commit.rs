@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use peer_replication::ids::{Epoch, JobId, Seq};
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::origin::Origin;
+use peer_replication::stream::{BinlogPosition, Origin};
 use peer_schema::quote;
 
 use crate::flavor::Flavor;
@@ -17,15 +16,15 @@ use crate::sink::ownership::meta::{Meta, job_values};
 
 /// Timeout for the server's response to a commit. If it expires, the outcome of the commit is unknown
 /// (docs/algorithms/fenced-commit.md).
-pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The out-of-range error that `NO_NUMBER` raises if the progress row is missing or has an unexpected epoch or commit number.
-pub const REFUSED: u16 = 1690;
+pub(crate) const REFUSED: u16 = 1690;
 /// An expression that overflows in any `sql_mode`, but only when it is evaluated. A scalar subquery that returns two rows would
 /// fail too, but costs the server 0.1 ms to prepare even when it is not evaluated.
 const NO_NUMBER: &str = "~0 + 1";
 
 #[derive(Clone, Debug)]
-pub struct ProgressCommit {
+pub(crate) struct ProgressCommit {
     pub seq: Seq,
     /// All GTIDs that the target has after this commit, in canonical form.
     pub executed: String,
@@ -46,7 +45,7 @@ pub struct ProgressCommit {
 /// The statement does not read the fence row, because a subquery costs the server 0.1 to 0.2 ms. Instead each new owner writes
 /// its epoch into the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the
 /// same check.
-pub fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
+pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
     let seq = commit.seq;
     let before = commit.seq.0 - 1;
     let seq_after = if IS_FENCED {
@@ -74,7 +73,7 @@ pub fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &Progr
 }
 
 /// Extends the progress statement so that it also fails if the previous statement did not affect `expected` rows.
-pub fn with_row_count_check(progress_statement: &str, expected: u64, flavor: Flavor) -> String {
+pub(crate) fn with_row_count_check(progress_statement: &str, expected: u64, flavor: Flavor) -> String {
     let failure = flavor.failing_expression();
     format!("{progress_statement}, incarnation = IF(ROW_COUNT() = {expected}, VALUES(incarnation), {failure})")
 }
@@ -82,7 +81,7 @@ pub fn with_row_count_check(progress_statement: &str, expected: u64, flavor: Fla
 /// Returns statements that write a transaction's origin to the binary log before its rows (docs/algorithms/two-way.md#rows). They
 /// insert a progress row and delete it again. The row uses an incarnation number that is unique to the connection and far above
 /// any real incarnation, so it causes no lock waits.
-pub fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
+pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
     let table = meta.table("progress");
     let name = quote::text(&job.name.0);
@@ -94,7 +93,7 @@ pub fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
 
 /// Returns a statement that fails if the previous statement did not affect `expected` rows. It avoids `DO`, because MariaDB
 /// ignores errors in a `DO` statement.
-pub fn guard_statement(expected: u64, flavor: Flavor) -> String {
+pub(crate) fn guard_statement(expected: u64, flavor: Flavor) -> String {
     format!(
         "SET @peer_guard = IF(ROW_COUNT() = {expected}, 1, {})",
         flavor.failing_expression()

@@ -6,15 +6,13 @@
 use data_encoding::HEXLOWER;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, Seq};
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::progress::{CopyRow, ExistingRowsAction, Progress};
-use peer_replication::stream::progress_edit::ProgressEdit;
-use peer_replication::stream::resync_step::ResyncCounts;
-use peer_replication::stream::transaction_set::{PositionError, TransactionSet};
+use peer_replication::stream::{
+    BinlogPosition, CopyRow, ExistingRowsAction, PositionError, Progress, ProgressEdit, ResyncCounts, TransactionSet,
+};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,7 +25,7 @@ use crate::source::binlog::positions::parse_set;
 const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
 
 /// Reads progress with a locking read, after the fence is acquired. Inserts the row with commit number 0 if it is missing.
-pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
     type Columns = (u64, String, String, String, u64, String);
     // Two owners may insert the first row concurrently. The newer epoch wins, and the other owner's commits are rejected.
     let sql = format!(
@@ -70,7 +68,7 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch)
 }
 
 /// Returns the statement that stores `Progress::acknowledged`.
-pub fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&TransactionSet>) -> String {
+pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&TransactionSet>) -> String {
     let table = meta.table("acknowledged");
     match acknowledged {
         Some(set) => format!(
@@ -145,7 +143,7 @@ fn is_copied(state: &str) -> bool {
     matches!(state, "indexing" | "done")
 }
 
-pub async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
+pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
     let job_rows = meta.job_rows("table_definition", job);
     let sql = format!("SELECT definition FROM {job_rows} ORDER BY ordinal");
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
@@ -178,7 +176,7 @@ fn parse_old_rows(text: &str) -> Option<ExistingRowsAction> {
 }
 
 /// Writes the job's row of the table `scope` or `catalog`.
-pub fn json_statement(meta: &Meta, job: &JobId, table: &str, value: &impl Serialize) -> String {
+pub(crate) fn json_statement(meta: &Meta, job: &JobId, table: &str, value: &impl Serialize) -> String {
     let definition = serde_json::to_string(value).expect("these values have only text and number keys");
     format!(
         "INSERT INTO {} (job, incarnation, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
@@ -189,7 +187,7 @@ pub fn json_statement(meta: &Meta, job: &JobId, table: &str, value: &impl Serial
 }
 
 /// Returns the upsert of a copy row, which affects 1 row on insert and 2 on update.
-pub fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
+pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
     let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
     let ResyncCounts { written, deleted, left } = row.resync;
     let state = match (row.is_done, row.lacks_indexes) {
@@ -228,7 +226,7 @@ pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version:
 }
 
 /// Returns the statements that store the edited progress in commit `seq`. `before` is the progress before the edit.
-pub fn edit_statements(meta: &Meta, job: &JobId, seq: Seq, before: &Progress, edit: &ProgressEdit) -> Vec<String> {
+pub(crate) fn edit_statements(meta: &Meta, job: &JobId, seq: Seq, before: &Progress, edit: &ProgressEdit) -> Vec<String> {
     let old_tables = edit.tables.replaced(&before.tables).map(|table| &table.name);
     let old_copies = edit.copy.replaced(&before.copy).map(|row| &row.table);
     let mut statements = Vec::new();
@@ -258,7 +256,7 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
 }
 
 /// Returns the statement that updates the heartbeat of an owner that has nothing to commit.
-pub fn heartbeat_statement(meta: &Meta, owners: &[(&JobId, Epoch)]) -> String {
+pub(crate) fn heartbeat_statement(meta: &Meta, owners: &[(&JobId, Epoch)]) -> String {
     let row = |(job, epoch): &(&JobId, Epoch)| format!("({}, {epoch}, NOW(6))", job_values(job));
     format!(
         "INSERT INTO {} (job, incarnation, epoch, sent_at) VALUES {} ON DUPLICATE KEY UPDATE \

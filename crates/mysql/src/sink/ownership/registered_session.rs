@@ -25,7 +25,13 @@ const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 const CLEAR_DELAY: Duration = Duration::from_millis(20);
 
 /// Takes the user lock that identifies an apply session, and registers the session. Call it before the session is used.
-pub async fn register(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, apply: &mut Session) -> Result<(), Error> {
+pub(crate) async fn register(
+    control: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    apply: &mut Session,
+) -> Result<(), Error> {
     let lock = lock_name(job, epoch, apply.connection_id());
     if !apply.get_lock(&lock, Duration::ZERO).await? {
         return Err(apply.unexpected("a user lock held by another session", "a lock that only this session uses"));
@@ -48,7 +54,7 @@ pub async fn register(control: &mut Session, meta: &Meta, job: &JobId, epoch: Ep
 }
 
 /// Removes the registration of a session that has ended.
-pub async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
+pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
     let job_rows = meta.job_rows("session", job);
     let sql = format!("DELETE FROM {job_rows} AND epoch = {epoch} AND connection_id = {conn_id}");
     control.execute(sql).await.map(drop)
@@ -61,7 +67,7 @@ fn lock_name(job: &JobId, epoch: Epoch, conn_id: u32) -> String {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum KillWait {
+pub(crate) enum KillWait {
     KillOnly,
     /// Kill the sessions, and wait until they have rolled back.
     UntilGone,
@@ -103,7 +109,7 @@ pub(super) async fn kill_older(
 }
 
 /// Returns the likely cause if one of these sessions has been stuck in a commit for at least 3 s.
-pub fn blocked_commit(processes: &[Process]) -> Option<String> {
+pub(crate) fn blocked_commit(processes: &[Process]) -> Option<String> {
     processes.iter().filter(|process| process.seconds >= 3).find_map(|process| {
         if process.state.contains("semi-sync") {
             Some("a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned())
@@ -136,7 +142,7 @@ async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: 
     session.rows(sql).await
 }
 
-pub async fn kill(session: &mut Session, conn_id: u64) -> Result<(), Error> {
+pub(crate) async fn kill(session: &mut Session, conn_id: u64) -> Result<(), Error> {
     match session.execute(format!("KILL CONNECTION {conn_id}")).await {
         Ok(_) => Ok(()),
         // Error 1094 means that the session has already ended.

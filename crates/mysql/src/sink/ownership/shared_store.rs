@@ -23,7 +23,12 @@ const NO_SUCH_TABLE: u16 = 1146;
 
 /// Records that these jobs share a target table, which each knows under the given name. `is_merged` means that one of them has
 /// `merge = true`.
-pub async fn record(session: &mut Session, meta: &Meta, jobs: &[(&JobId, &TableName)], is_merged: bool) -> Result<(), Error> {
+pub(crate) async fn record(
+    session: &mut Session,
+    meta: &Meta,
+    jobs: &[(&JobId, &TableName)],
+    is_merged: bool,
+) -> Result<(), Error> {
     let row = |(job, target): &(&JobId, &TableName)| {
         let [schema, table] = [&target.schema, &target.table].map(|name| quote::text(name));
         format!("({}, {schema}, {table}, {is_merged})", job_values(job))
@@ -38,7 +43,7 @@ pub async fn record(session: &mut Session, meta: &Meta, jobs: &[(&JobId, &TableN
 }
 
 /// Returns the target tables that a job has shared, and for each whether one of its writers had `merge = true`.
-pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<HashMap<TableName, bool>, Error> {
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<HashMap<TableName, bool>, Error> {
     let sql = format!("SELECT schema_name, table_name, is_merged FROM {}", meta.job_rows(TABLE, job));
     let rows: Vec<(String, String, bool)> = default_if_missing(session.rows(sql).await)?;
     let entry = |(schema, table, is_merged)| (TableName { schema, table }, is_merged);
@@ -46,7 +51,13 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Has
 }
 
 /// Deletes a job's record of one target table. Does nothing if the fence has moved on from `epoch`.
-pub async fn forget(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, target: &TableName) -> Result<(), Error> {
+pub(crate) async fn forget(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    target: &TableName,
+) -> Result<(), Error> {
     let [schema, table] = [&target.schema, &target.table].map(|name| quote::text(name));
     let sql = format!(
         "DELETE FROM {} AND schema_name = {schema} AND table_name = {table} \
@@ -58,7 +69,7 @@ pub async fn forget(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoc
 }
 
 /// Deletes all records of a job.
-pub async fn purge(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+pub(crate) async fn purge(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     let sql = format!("DELETE FROM {}", meta.job_rows(TABLE, job));
     default_if_missing(session.execute(sql).await).map(drop)
 }

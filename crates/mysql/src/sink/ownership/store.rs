@@ -8,16 +8,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use peer_flow::sink::OwnershipStore;
-use peer_replication::apply::conflict::TargetInspection;
+use peer_replication::apply::TargetInspection;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId};
-use peer_replication::job::spec::MysqlSink;
-use peer_replication::ownership::fence::{AcquireRequest, EvictedOwner, FenceRow};
-use peer_replication::scope::job_scope::JobScope;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::job::MysqlSink;
+use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
+use peer_replication::scope::JobScope;
+use peer_replication::stream::{CopyRow, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use peer_schema::table::target_table::staging_name;
 use tracing::warn;
 
@@ -62,7 +61,7 @@ impl Ownership {
         Self::with_pool(sink, SessionPool::new(sink.endpoint.clone()))
     }
 
-    pub fn with_pool(sink: &MysqlSink, pool: Arc<SessionPool>) -> Self {
+    pub(crate) fn with_pool(sink: &MysqlSink, pool: Arc<SessionPool>) -> Self {
         Self {
             pool,
             sink: sink.clone(),
@@ -329,7 +328,7 @@ impl OwnershipStore for Ownership {
 ///
 /// # Errors
 /// The server refuses, or the connection is lost.
-pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, instance: &JobInstanceId) -> Result<(), Error> {
+pub(crate) async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, instance: &JobInstanceId) -> Result<(), Error> {
     let meta = Meta::new(meta_schema);
     fence::prepare_control(session).await?;
     if let Some(found) = fence_row::read(session, &meta, job)

@@ -9,18 +9,15 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::{SourceFacts, TableFacts};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::check::{SourceFacts, TableFacts};
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::JobSpec;
 use peer_replication::redactable;
-use peer_replication::scope::protected_schemas::shadow_schema;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::safety::{doubtful_columns, unportable_columns};
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::translate::for_target;
+use peer_replication::scope::shadow_schema;
+use peer_schema::definition::{ServerVersion, TableDefinition, doubtful_columns, for_target, unportable_columns};
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::error_fix::suggested_fix;

@@ -14,10 +14,10 @@ use itertools::Itertools;
 use peer_flow::login::login_checks;
 use peer_replication::check::circular::{self, rings_with};
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::report::{CheckReport, CheckRequest, SourceFacts};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::{JobSpec, MysqlSink};
+use peer_replication::job::{JobSpec, MysqlSink};
 use peer_replication::scope::selection::target_schemas;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -96,7 +96,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: Wal
 ///
 /// # Errors
 /// Same as `check_target`.
-pub async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()

@@ -1,7 +1,7 @@
 //! Checks the target server: whether it is writable, who else writes to it, and what a crash would lose.
 
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_replication::diagnostic::ErrorCode;
 use peer_schema::quote;
 
 use crate::activity;

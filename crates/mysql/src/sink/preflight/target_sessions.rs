@@ -2,8 +2,8 @@
 //! (PROCESSLIST, KILL), which needs no privilege if they belong to the same account.
 
 use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::JobSpec;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::job::JobSpec;
 use peer_schema::quote;
 
 use crate::activity;

@@ -6,14 +6,12 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use peer_replication::check::finding::{Check, Finding, Severity};
 use peer_replication::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
-use peer_replication::check::report::{CheckRequest, SourceFacts, TableFacts};
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
+use peer_replication::check::{CheckRequest, SourceFacts, TableFacts};
+use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, StartPoint};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::compatibility;
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema, compatibility};
 
 use crate::error::Error;
 use crate::flavor::Flavor;

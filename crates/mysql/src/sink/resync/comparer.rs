@@ -8,18 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mysql_async::prelude::Queryable;
-use peer_replication::apply::soft_delete::mark_deleted;
+use peer_replication::apply::mark_deleted;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::resync::ownership::{OtherWriters, OwnedRows};
-use peer_replication::resync::row_hasher::RowHasher;
-use peer_replication::resync::target_range::{ListingMatch, SummaryMatch};
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::resync_step::{ComparedChunk, ResyncAnswer, ResyncStep, RowHash, StepContent};
+use peer_replication::resync::{ListingMatch, RowHasher, SummaryMatch};
+use peer_replication::stream::{ComparedChunk, CopyRow, ResyncAnswer, ResyncStep, RowHash, StepContent};
 use peer_schema::quote;
-use peer_schema::row::change::{Change, Key};
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::Row;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::row::{Change, Key, Row};
+use peer_schema::table::ColumnRole;
 use tokio::time::sleep;
 
 use crate::error::Error;
@@ -44,7 +41,7 @@ const YIELD_DELAY: Duration = Duration::from_millis(200);
 
 /// Lives as long as one stream.
 #[derive(Debug)]
-pub struct Comparer {
+pub(crate) struct Comparer {
     endpoint: DatabaseSpec,
     /// `None` while no table is being resynchronized.
     reader: Option<ChunkReader>,
@@ -73,7 +70,7 @@ struct Surplus<'a> {
 }
 
 impl Comparer {
-    pub fn new(endpoint: DatabaseSpec) -> Self {
+    pub(crate) fn new(endpoint: DatabaseSpec) -> Self {
         Self {
             endpoint,
             reader: None,
@@ -82,7 +79,7 @@ impl Comparer {
     }
 
     /// Carries out a step, and returns the answer if it has one. Nothing may be in flight.
-    pub async fn apply(&mut self, step: &ResyncStep, target: &mut Target) -> Result<Option<ResyncAnswer>, Error> {
+    pub(crate) async fn apply(&mut self, step: &ResyncStep, target: &mut Target) -> Result<Option<ResyncAnswer>, Error> {
         let chunk = &step.chunk;
         let stale = target.resolver().stale_table(chunk.table, |stale| match step.content {
             StepContent::Summary(_) => stale.set_summarized(chunk.high.as_ref()),

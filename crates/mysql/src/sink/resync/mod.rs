@@ -1,5 +1,5 @@
 //! The sink's side of a resynchronization in place (docs/algorithms/resync.md): the table's definition, and the comparison of its
 //! rows. `conflicts` writes the rows.
 
-pub mod comparer;
-pub mod preparation;
+pub(crate) mod comparer;
+pub(crate) mod preparation;

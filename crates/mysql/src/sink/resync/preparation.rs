@@ -4,20 +4,16 @@
 //! It runs before the commit that marks the table for resynchronization, and can be repeated after a crash.
 
 use mysql_async::prelude::Queryable;
-use peer_replication::diagnostic::disposition::Disposition;
+use peer_replication::diagnostic::Disposition;
 use peer_replication::resync::definition::{alignment, defer_unique_keys, has_same_order};
 use peer_replication::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
-use peer_replication::stream::progress::ExistingRowsAction;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::column::{ColumnDefault, ColumnDefinition};
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::session::DdlSession;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_replication::stream::ExistingRowsAction;
+use peer_schema::definition::{ChangeIntent, ColumnDefault, ColumnDefinition, DdlSession, TableChange, TableDefinition};
+use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::compatibility::key_difference;
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::table::{Column, TableSchema};
 use tracing::info;
 
 use crate::error::Error;
@@ -29,7 +25,7 @@ use crate::source::chunks::chunk_reader::filter_sql;
 
 /// A table of the target before its copy.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PreparedTable {
+pub(crate) struct PreparedTable {
     /// The table was just created, and will be copied.
     pub is_new: bool,
     pub old_rows: ExistingRowsAction,
@@ -41,7 +37,7 @@ pub struct PreparedTable {
 ///
 /// # Errors
 /// The table cannot be altered to store the source's rows, and replacing it would discard what the job does not own.
-pub async fn prepare(
+pub(crate) async fn prepare(
     session: &mut Session,
     known: Option<&TableSchema>,
     table: &mut TableSchema,

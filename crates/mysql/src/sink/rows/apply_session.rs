@@ -60,7 +60,7 @@ pub struct ApplySession {
 
 /// Why a group was not committed; it was rolled back unless the connection is gone.
 #[derive(Debug)]
-pub enum GroupFailure {
+pub(crate) enum GroupFailure {
     /// The progress statement failed because of a newer epoch, an unexpected commit number or a lock wait.
     Commit(Error),
     /// A row statement failed, or its count is wrong (`error` is None).
@@ -82,14 +82,14 @@ impl From<Error> for GroupFailure {
 impl GroupFailure {
     /// A failure that requests a row-by-row replay of the group. It is represented as a wrong row count, which has the same
     /// effect.
-    pub const NEEDS_REPLAY: Self = Self::Statement {
+    pub(crate) const NEEDS_REPLAY: Self = Self::Statement {
         at: 0,
         error: None,
         found: None,
     };
 
     /// Returns the underlying error; `None` for a wrong count.
-    pub fn error(&self) -> Option<&Error> {
+    pub(crate) fn error(&self) -> Option<&Error> {
         match self {
             Self::Commit(error) | Self::Other(error) => Some(error),
             Self::Statement { error, .. } => error.as_ref(),
@@ -104,7 +104,7 @@ fn needs_own_packet(statement: &CheckedStatement) -> bool {
 }
 
 /// Returns the tables that the statements write with row events, each once.
-pub fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator<Item = &TableName> {
+pub(crate) fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator<Item = &TableName> {
     let events = statements.iter().filter(|statement| is_row_event(statement));
     events.map(|statement| &statement.table.schema.name).unique()
 }
@@ -133,19 +133,19 @@ impl ApplySession {
         })
     }
 
-    pub fn session(&mut self) -> &mut Session {
+    pub(crate) fn session(&mut self) -> &mut Session {
         &mut self.session
     }
 
-    pub fn into_session(self) -> Session {
+    pub(crate) fn into_session(self) -> Session {
         self.session
     }
 
-    pub fn idle_time(&self) -> Duration {
+    pub(crate) fn idle_time(&self) -> Duration {
         self.session.idle_time()
     }
 
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.session.close().await;
     }
 
@@ -184,7 +184,7 @@ impl ApplySession {
         Ok(is_taken)
     }
 
-    pub async fn accepts_load_data(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn accepts_load_data(&mut self) -> Result<bool, Error> {
         if let Some(known) = self.accepts_load_data {
             return Ok(known);
         }
@@ -193,7 +193,7 @@ impl ApplySession {
         Ok(is_taken)
     }
 
-    pub fn limits(&self) -> StatementLimits {
+    pub(crate) fn limits(&self) -> StatementLimits {
         StatementLimits {
             rows: STATEMENT_ROWS_MAX,
             bytes: PACKET_BYTES.min(self.packet_bytes_max / 2),
@@ -202,7 +202,7 @@ impl ApplySession {
 
     /// Runs one transaction in this order: the row statements, the statements in `inside`, `progress`, and COMMIT. The row counts
     /// of `inside` are not checked.
-    pub async fn commit(
+    pub(crate) async fn commit(
         &mut self,
         statements: &[CheckedStatement],
         inside: &[String],
@@ -224,7 +224,11 @@ impl ApplySession {
     }
 
     /// Runs the origin mark `mark`, if any, and then passes the statements to `execute`.
-    pub async fn execute_marked(&mut self, mark: Option<&str>, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+    pub(crate) async fn execute_marked(
+        &mut self,
+        mark: Option<&str>,
+        statements: &[CheckedStatement],
+    ) -> Result<(), GroupFailure> {
         if let Some(mark) = mark {
             self.session.execute(mark).await.map_err(GroupFailure::Other)?;
         }
@@ -232,12 +236,16 @@ impl ApplySession {
     }
 
     /// Runs statements inside the transaction, in packets, and checks every count.
-    pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+    pub(crate) async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
         self.execute_more(statements, &[]).await
     }
 
     /// Like `execute`, in a transaction that has already sent row events for the `locked` tables.
-    pub async fn execute_more(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), GroupFailure> {
+    pub(crate) async fn execute_more(
+        &mut self,
+        statements: &[CheckedStatement],
+        locked: &[TableName],
+    ) -> Result<(), GroupFailure> {
         let outcome = self.execute_packets(statements).await;
         self.with_settings_restored(statements, outcome).await?;
         self.check_tool_triggers(statements, locked)
@@ -370,14 +378,14 @@ impl ApplySession {
     }
 
     /// Runs `DELETE FROM rows` inside an open transaction, in steps small enough not to time out.
-    pub async fn delete_all(&mut self, rows: &str) -> Result<(), Error> {
+    pub(crate) async fn delete_all(&mut self, rows: &str) -> Result<(), Error> {
         let sql = format!("DELETE FROM {rows} LIMIT {EMPTY_ROWS}");
         while self.session.execute(&sql).await? == EMPTY_ROWS {}
         Ok(())
     }
 
     /// Commits the open transaction: `inside`, `progress` and COMMIT, in one packet if they fit.
-    pub async fn commit_open(&mut self, inside: &[String], progress: &str) -> Result<(), GroupFailure> {
+    pub(crate) async fn commit_open(&mut self, inside: &[String], progress: &str) -> Result<(), GroupFailure> {
         let mut packet = Packet::default();
         let mut sent = 0;
         for (at, statement) in inside.iter().enumerate() {
@@ -404,7 +412,7 @@ impl ApplySession {
             })
     }
 
-    pub async fn rollback(&mut self) -> Result<(), Error> {
+    pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
         self.session.execute("ROLLBACK").await.map(drop)
     }
 
@@ -471,7 +479,7 @@ impl ApplySession {
     }
 
     /// Rolls back the transaction if the outcome is a failure, so that a failed transaction never stays open.
-    pub async fn rollback_on_error<T>(&mut self, outcome: Result<T, GroupFailure>) -> Result<T, GroupFailure> {
+    pub(crate) async fn rollback_on_error<T>(&mut self, outcome: Result<T, GroupFailure>) -> Result<T, GroupFailure> {
         let failure = match outcome {
             Ok(done) => return Ok(done),
             Err(failure) => failure,

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use peer_replication::stream::item::Chunk;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::stream::Chunk;
+use peer_schema::row::Row;
+use peer_schema::table::SchemaId;
 
 use crate::error::Error;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
@@ -21,7 +21,7 @@ const PIECE_ROWS: usize = 4 * STATEMENT_ROWS_MAX;
 const EVENT_ROWS_MIN: usize = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoadOutcome {
+pub(crate) enum LoadOutcome {
     /// LOAD DATA was not tried, or stored all rows exactly.
     Fine,
     /// Some row was not stored exactly, so the table should use INSERT from now on.
@@ -29,7 +29,7 @@ pub enum LoadOutcome {
 }
 
 /// Writes the origin mark `mark`, then the chunk's rows. After an error, the open transaction may contain some of the rows.
-pub async fn write(
+pub(crate) async fn write(
     session: &mut ApplySession,
     table: &TargetTable,
     chunk: &Chunk,
@@ -62,7 +62,7 @@ pub async fn write(
 
 /// Like `write`, for small chunks. Their statements share packets, and LOAD DATA is not used, because its failure would roll back
 /// the other chunks.
-pub async fn write_batch(
+pub(crate) async fn write_batch(
     session: &mut ApplySession,
     tables: &HashMap<SchemaId, TargetTable>,
     chunks: &[Chunk],
@@ -84,7 +84,7 @@ pub async fn write_batch(
 }
 
 /// Returns the approximate bytes of memory that a chunk holds.
-pub fn weight(chunk: &Chunk) -> u64 {
+pub(crate) fn weight(chunk: &Chunk) -> u64 {
     chunk.rows.iter().map(Row::memory_bytes).sum()
 }
 

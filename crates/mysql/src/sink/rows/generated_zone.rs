@@ -9,21 +9,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::apply::net_effect::TableEffect;
-use peer_schema::definition::index::Index;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
+use peer_replication::apply::{GroupTable, TableEffect};
+use peer_schema::definition::Index;
+use peer_schema::row::{Change, Row};
 
 use crate::error::Error;
 use crate::sink::rows::packet::CHANGES_SETTINGS;
 use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 
-pub const COMPARISON: &str = "comparison of generated columns";
+pub(crate) const COMPARISON: &str = "comparison of generated columns";
 const BACK_TO_UTC: &str = "SET SESSION time_zone = '+00:00'";
 
 #[derive(Debug)]
-pub struct GeneratedZone {
+pub(crate) struct GeneratedZone {
     /// The stored generated columns that depend on the time zone.
     columns: Vec<usize>,
     /// Whether one of `columns` is in a unique key, in which case a wrong offset may also appear as a missing or duplicate
@@ -38,7 +36,7 @@ pub struct GeneratedZone {
 impl GeneratedZone {
     /// Returns `None` if no stored column depends on the time zone. Also returns `None` if an indexed virtual column depends on
     /// it, because that column's index entries can be found only in the time zone in which they were written.
-    pub fn new(table: &GroupTable) -> Option<Self> {
+    pub(crate) fn new(table: &GroupTable) -> Option<Self> {
         let schema = &table.schema;
         let mut columns = Vec::new();
         let mut is_in_key = false;
@@ -63,24 +61,24 @@ impl GeneratedZone {
         })
     }
 
-    pub fn may_cause_conflicts(&self) -> bool {
+    pub(crate) fn may_cause_conflicts(&self) -> bool {
         self.is_in_key && !self.is_abandoned.load(Ordering::Relaxed)
     }
 
-    pub fn offset(&self) -> i32 {
+    pub(crate) fn offset(&self) -> i32 {
         self.offset.load(Ordering::Relaxed)
     }
 
-    pub fn set_offset(&self, minutes: i32) {
+    pub(crate) fn set_offset(&self, minutes: i32) {
         self.offset.store(minutes, Ordering::Relaxed);
     }
 
-    pub fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
     }
 
     /// Returns the other offsets to try, from -12:00 to +14:00: whole hours first, then by distance from the current offset.
-    pub fn candidates(&self) -> Vec<i32> {
+    pub(crate) fn candidates(&self) -> Vec<i32> {
         let now = self.offset();
         let mut offsets: Vec<i32> = (-12 * 60..=14 * 60).step_by(15).filter(|offset| *offset != now).collect();
         offsets.sort_by_key(|offset| (offset % 60 != 0, offset.abs_diff(now)));
@@ -88,7 +86,7 @@ impl GeneratedZone {
     }
 
     /// Returns the statements that set the time zone before a row event statement and reset it afterwards; `None` for UTC.
-    pub fn frame(&self, table: &Arc<GroupTable>) -> Option<[CheckedStatement; 2]> {
+    pub(crate) fn frame(&self, table: &Arc<GroupTable>) -> Option<[CheckedStatement; 2]> {
         let offset = Some(self.offset()).filter(|offset| *offset != 0)?;
         let sign = if offset < 0 { '-' } else { '+' };
         let minutes = offset.abs();
@@ -102,7 +100,7 @@ impl GeneratedZone {
 
     /// Returns statements that fail their row count check unless the rows written by an effect have the source's generated
     /// values.
-    pub fn comparisons(
+    pub(crate) fn comparisons(
         &self,
         sql: &TableSql,
         effect: &TableEffect,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use peer_schema::json::text::type_codes;
 use peer_schema::json::tree::JsonTree;
 use peer_schema::quote::push_hex;
-use peer_schema::row::error::ValueError;
+use peer_schema::row::ValueError;
 
 use crate::canonical::json_types;
 use crate::flavor::Flavor;
@@ -25,22 +25,22 @@ const DECIMAL_SCALE_MAX: u8 = 30;
 
 /// The column types that occur in JSON (`enum_field_types`).
 mod column_type {
-    pub const TIMESTAMP: u8 = 7;
-    pub const DATE: u8 = 10;
-    pub const TIME: u8 = 11;
-    pub const DATETIME: u8 = 12;
-    pub const VARCHAR: u8 = 15;
-    pub const BIT: u8 = 16;
-    pub const DECIMAL: u8 = 246;
+    pub(crate) const TIMESTAMP: u8 = 7;
+    pub(crate) const DATE: u8 = 10;
+    pub(crate) const TIME: u8 = 11;
+    pub(crate) const DATETIME: u8 = 12;
+    pub(crate) const VARCHAR: u8 = 15;
+    pub(crate) const BIT: u8 = 16;
+    pub(crate) const DECIMAL: u8 = 246;
     pub(super) const TINY_BLOB: u8 = 249;
     pub(super) const MEDIUM_BLOB: u8 = 250;
     pub(super) const LONG_BLOB: u8 = 251;
-    pub const BLOB: u8 = 252;
-    pub const STRING: u8 = 254;
+    pub(crate) const BLOB: u8 = 252;
+    pub(crate) const STRING: u8 = 254;
 }
 
 /// Appends an expression whose value is this document (JSONB).
-pub fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
+pub(crate) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
     let tree = JsonTree::decode(raw)?;
     match &tree {
         JsonTree::Array(_) | JsonTree::Object(_) => push_value(sql, &tree),

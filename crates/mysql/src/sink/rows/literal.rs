@@ -8,17 +8,15 @@ use std::fmt::Write as _;
 
 use peer_schema::json::stored_text;
 use peer_schema::quote::{date, date_time, push_hex, time};
-use peer_schema::row::error::ValueError;
-use peer_schema::row::temporal::DateTimeValue;
-use peer_schema::row::value::Value;
-use peer_schema::table::schema::{Column, ColumnKind};
+use peer_schema::row::{DateTimeValue, Value, ValueError};
+use peer_schema::table::{Column, ColumnKind};
 
 use crate::flavor::Flavor;
 use crate::sink::rows::json_literal;
 use crate::sink::rows::text_literal::push_text;
 
 /// Appends the literal of a value; `None` is NULL.
-pub fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(), ValueError> {
+pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(), ValueError> {
     let Some(raw) = raw else {
         sql.push_str("NULL");
         return Ok(());

@@ -10,10 +10,8 @@ use std::io::Write as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mysql_async::prelude::Queryable;
-use peer_schema::row::error::ValueError;
-use peer_schema::row::layout::Row;
-use peer_schema::row::value::Value;
-use peer_schema::table::schema::{Column, ColumnKind};
+use peer_schema::row::{Row, Value, ValueError};
+use peer_schema::table::{Column, ColumnKind};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -29,14 +27,14 @@ const PACKET_BYTES: usize = 256 << 10;
 
 /// What the server did with the rows of one statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LoadResult {
+pub(crate) struct LoadResult {
     pub rows: u64,
     /// The number of warnings. Each rejected row causes a warning.
     pub warnings: u16,
 }
 
 /// Returns the LOAD DATA statement for a table; `None` if the server could misread the text form of one of its columns.
-pub fn statement(table: &TableSql) -> Option<String> {
+pub(crate) fn statement(table: &TableSql) -> Option<String> {
     let columns = &table.table().schema.columns;
     if table.written().is_empty()
         || !table
@@ -85,7 +83,12 @@ fn is_exact(kind: &ColumnKind) -> bool {
 ///
 /// # Errors
 /// The row does not match the table's definition.
-pub fn push_row<'a>(text: &mut Vec<u8>, table: &TableSql, row: &'a Row, values: &mut Vec<Option<&'a [u8]>>) -> Result<(), Error> {
+pub(crate) fn push_row<'a>(
+    text: &mut Vec<u8>,
+    table: &TableSql,
+    row: &'a Row,
+    values: &mut Vec<Option<&'a [u8]>>,
+) -> Result<(), Error> {
     let split = table.table().layout.split(&row.0, values);
     split.map_err(|error| table.bad_row(error.to_string()))?;
     for (number, at) in table.written().iter().enumerate() {
@@ -145,7 +148,7 @@ fn push_escaped(text: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Returns whether the server allows `LOAD DATA LOCAL`.
-pub async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
     Ok(session.first::<u64>("SELECT @@local_infile").await? == Some(1))
 }
 
@@ -153,7 +156,7 @@ pub async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The server refuses it (nothing was written), or the connection is gone.
-pub async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<LoadResult, Error> {
+pub(crate) async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<LoadResult, Error> {
     let loading = session.with_timeout(ROWS_TIMEOUT, "rows of the copy", async |conn| {
         let mut rest = Bytes::from(text);
         let mut packets = Vec::with_capacity(rest.len().div_ceil(PACKET_BYTES));

@@ -1,14 +1,18 @@
 //! Writes row changes and copied rows: as SQL statements, row events or LOAD DATA.
 
-pub mod apply_session;
-pub mod chunk_rows;
-pub mod generated_zone;
+pub(crate) mod apply_session;
+pub(crate) mod chunk_rows;
+pub(crate) mod generated_zone;
 mod json_literal;
-pub mod literal;
+pub(crate) mod literal;
 mod load_data;
 mod packet;
-pub mod row_events;
+pub(crate) mod row_events;
 mod spill;
-pub mod statement;
+pub(crate) mod statement;
 mod statement_template;
-pub mod text_literal;
+mod text_literal;
+
+pub use apply_session::ApplySession;
+pub use row_events::RowEvents;
+pub use statement::{CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits, TableSql};

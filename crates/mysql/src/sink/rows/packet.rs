@@ -18,7 +18,7 @@ pub(super) const ROWS_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) const CHANGES_SETTINGS: &str = "change of a session setting";
 
 #[derive(Clone, Debug, Default)]
-pub struct Packet {
+pub(crate) struct Packet {
     sql: String,
     statements: usize,
 }
@@ -26,14 +26,14 @@ pub struct Packet {
 /// The statement that failed, and why. Earlier statements took effect, and later ones did not run. If the connection is gone,
 /// `statement` is only a lower bound and the outcome is unknown.
 #[derive(Debug)]
-pub struct PacketError {
+pub(crate) struct PacketError {
     pub statement: usize,
     pub error: Error,
 }
 
 impl Packet {
     /// Appends a statement; returns its index.
-    pub fn push(&mut self, statement: &str) -> usize {
+    pub(crate) fn push(&mut self, statement: &str) -> usize {
         if self.statements > 0 {
             self.sql.push_str(";\n");
         }
@@ -42,16 +42,21 @@ impl Packet {
         self.statements - 1
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.sql.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.statements == 0
     }
 
     /// Sends the packet, and returns the number of affected rows for each statement.
-    pub async fn run(&self, session: &mut Session, operation: &'static str, limit: Duration) -> Result<Vec<u64>, PacketError> {
+    pub(crate) async fn run(
+        &self,
+        session: &mut Session,
+        operation: &'static str,
+        limit: Duration,
+    ) -> Result<Vec<u64>, PacketError> {
         let mut counts = Vec::with_capacity(self.statements);
         let outcome = session
             .with_timeout(limit, operation, async |conn| {

@@ -14,15 +14,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use peer_replication::apply::conflict::RowCheck;
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::apply::net_effect::TableEffect;
-use peer_schema::definition::index::Index;
-use peer_schema::row::change::Change;
+use peer_replication::apply::{GroupTable, RowCheck, TableEffect};
+use peer_schema::definition::Index;
 use peer_schema::row::image::{JSON_CHANGES, PartialRow, bitmap};
-use peer_schema::row::layout::{Row, is_set};
+use peer_schema::row::{Change, Row, is_set};
 use peer_schema::sql::name::is_same_name;
-use peer_schema::table::schema::{Column, ColumnKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::error::Error;
 use crate::sink::rows::generated_zone::GeneratedZone;
@@ -57,7 +54,7 @@ const VERSION: &[u8] = b"8.0.30";
 const VECTOR_DIMENSIONS: u8 = 13;
 
 /// Returns the statement that declares the format of the following events to a session. The events have no checksums.
-pub fn format_description() -> String {
+pub(crate) fn format_description() -> String {
     let mut body = vec![4, 0];
     body.extend_from_slice(VERSION);
     body.resize(52, 0);
@@ -73,7 +70,7 @@ pub fn format_description() -> String {
 
 /// Returns whether the statement runs row events. Such a statement must be sent in its own packet, because the server's response
 /// to it does not indicate whether more results follow.
-pub fn is_row_event(statement: &CheckedStatement) -> bool {
+pub(crate) fn is_row_event(statement: &CheckedStatement) -> bool {
     statement.sql.starts_with(HEAD)
 }
 
@@ -122,7 +119,7 @@ impl RowEvents {
     }
 
     /// Prepares a table that has the columns `found` on the target; `None` if its rows cannot be sent as events.
-    pub fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
+    pub(crate) fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
         let schema = &sql.table().schema;
         let wanted = &schema.columns;
         let ordinal = |column: &Column| wanted.iter().position(|other| is_same_name(&other.name, &column.name));
@@ -182,7 +179,7 @@ impl RowEvents {
 
     /// Returns a copy of this converter that uses events only where SQL would give a different result. Used after the server has
     /// refused events.
-    pub fn only_if_required(&self) -> Self {
+    pub(crate) fn only_if_required(&self) -> Self {
         Self {
             usage: self.usage.min(Usage::Necessary),
             ..self.clone()
@@ -191,7 +188,7 @@ impl RowEvents {
 
     /// Returns a converter for values that SQL refuses. `current` holds the columns that the target has now. Returns `None` unless they
     /// store values exactly as the source's do.
-    pub fn for_refused_values(&self, current: &[Column]) -> Option<Self> {
+    pub(crate) fn for_refused_values(&self, current: &[Column]) -> Option<Self> {
         let events = Self::for_columns(&self.sql, current).filter(|events| events.usage >= Usage::Necessary)?;
         Some(Self {
             usage: Usage::Always,
@@ -200,16 +197,16 @@ impl RowEvents {
         })
     }
 
-    pub fn table(&self) -> &Arc<GroupTable> {
+    pub(crate) fn table(&self) -> &Arc<GroupTable> {
         self.sql.table()
     }
 
     /// Returns whether all changes should be sent as events, however few there are.
-    pub fn are_required(&self) -> bool {
+    pub(crate) fn are_required(&self) -> bool {
         self.usage == Usage::Always || (self.usage >= Usage::Necessary && self.has_expressions)
     }
 
-    pub fn zone(&self) -> Option<&GeneratedZone> {
+    pub(crate) fn zone(&self) -> Option<&GeneratedZone> {
         self.zone.as_deref()
     }
 
@@ -224,13 +221,13 @@ impl RowEvents {
         Ok(!generated.is_empty() && generated.iter().all(|(_, value)| value.is_none()))
     }
 
-    pub fn are_preferred(&self) -> bool {
+    pub(crate) fn are_preferred(&self) -> bool {
         self.usage == Usage::Preferred
     }
 
     /// Returns whether this table's changes can be folded into a net effect and sent as events even if their row images are
     /// partial.
-    pub fn accepts_images(&self) -> bool {
+    pub(crate) fn accepts_images(&self) -> bool {
         let schema = &self.sql.table().schema;
         self.are_preferred() && schema.key.is_some() && !schema.has_secondary_unique
     }
@@ -269,7 +266,7 @@ impl RowEvents {
 
     /// Returns the statements for changes, in source order. Cascading changes are sent as events wherever possible. Other changes
     /// are sent as events only if `is_wanted` is true. Everything else is sent as SQL.
-    pub fn in_order(
+    pub(crate) fn in_order(
         &self,
         changes: &[Change],
         is_wanted: bool,
@@ -330,7 +327,7 @@ impl RowEvents {
         }
     }
 
-    pub fn can_express(&self, change: &Change) -> Result<bool, Error> {
+    pub(crate) fn can_express(&self, change: &Change) -> Result<bool, Error> {
         Ok(self.columns_of(change)?.is_some())
     }
 
@@ -637,7 +634,7 @@ fn binlog(events: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::schema::SchemaId;
+    use peer_schema::table::SchemaId;
 
     use super::*;
 

@@ -12,14 +12,14 @@ const PIECE_BYTES: usize = 4 << 20;
 /// A statement with its long values removed, plus the statements that send those values. The latter must run first, each in its
 /// own packet.
 #[derive(Debug, Default)]
-pub struct SpilledStatement {
+pub(crate) struct SpilledStatement {
     pub before: Vec<String>,
     pub sql: String,
     pub after: String,
 }
 
 /// Takes the long values out of a statement.
-pub fn spill(sql: &str, packet_bytes_max: usize) -> SpilledStatement {
+pub(crate) fn spill(sql: &str, packet_bytes_max: usize) -> SpilledStatement {
     let mut spilled = SpilledStatement::default();
     let piece_digits = 2 * PIECE_BYTES.min(packet_bytes_max / 4);
     let mut rest = sql;

@@ -8,16 +8,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::RowCheck;
-use peer_replication::apply::group_tables::GroupTable;
-use peer_replication::apply::net_effect::TableEffect;
+use peer_replication::apply::{GroupTable, RowCheck, TableEffect};
 use peer_schema::json::stored_text;
 use peer_schema::quote;
-use peer_schema::row::error::ValueError;
-use peer_schema::row::layout::Row;
+use peer_schema::row::{Row, ValueError};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::ColumnKind;
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::table::{ColumnKind, ColumnRole};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -32,18 +28,18 @@ pub const STATEMENT_ROWS_MAX: usize = 5_000;
 
 /// Maximum number of row conditions that one statement joins with `OR`. The server tests every row that it finds against every
 /// condition, so the cost is quadratic: 5,000 conditions took a second.
-pub const DISJUNCTS_MAX: usize = 100;
+pub(crate) const DISJUNCTS_MAX: usize = 100;
 
 /// Maximum rows that `forbid` scans in a keyless table. The scan is repeated for each group, and is estimated to take a few
 /// milliseconds at this size.
-pub const KEYLESS_ROWS_MAX: usize = 10_000;
+pub(crate) const KEYLESS_ROWS_MAX: usize = 10_000;
 /// ENUM error values after which a statement takes no more rows. The protocol counts at most 65,535 warnings.
 const EMPTY_ENUMS_MAX: usize = 1_000;
 /// Maximum literals in a statement with IGNORE whose character set may be deprecated. Each raises a warning, which is recognized as
 /// harmless only if the baseline's `max_error_count` lets the server list it.
 const DEPRECATED_LITERALS_MAX: usize = 60;
 /// Accepts any number of affected rows.
-pub const ANY_COUNT: u64 = u64::MAX;
+pub(crate) const ANY_COUNT: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub struct StatementLimits {
@@ -55,7 +51,7 @@ pub struct StatementLimits {
 impl StatementLimits {
     /// Returns limits of one row per statement, used to find the row at which a group failed.
     #[must_use]
-    pub fn row_by_row(self) -> Self {
+    pub(crate) fn row_by_row(self) -> Self {
         Self { rows: 1, ..self }
     }
 }
@@ -78,7 +74,7 @@ pub struct CheckedStatement {
 
 impl CheckedStatement {
     /// Creates a statement that is not attributed to a single row.
-    pub fn new(sql: String, expected: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
+    pub(crate) fn new(sql: String, expected: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
         Self {
             sql,
             expected,
@@ -165,7 +161,7 @@ impl TableSql {
 
     /// Adapts the statements to a server other than MySQL 8.0.
     #[must_use]
-    pub fn on_server(self, flavor: Flavor) -> Self {
+    pub(crate) fn on_server(self, flavor: Flavor) -> Self {
         Self { flavor, ..self }
     }
 
@@ -194,21 +190,21 @@ impl TableSql {
         literal::push_exact_match(sql, &self.table.schema.columns[at], &self.quoted[at], raw, self.flavor)
     }
 
-    pub fn name(&self) -> &TableName {
+    pub(crate) fn name(&self) -> &TableName {
         &self.table.schema.name
     }
 
     /// Returns the table with its row layout.
-    pub fn table(&self) -> &Arc<GroupTable> {
+    pub(crate) fn table(&self) -> &Arc<GroupTable> {
         &self.table
     }
 
-    pub fn quoted_name(&self) -> &str {
+    pub(crate) fn quoted_name(&self) -> &str {
         &self.name
     }
 
     /// Returns the indexes of the columns that are written; the server computes the others.
-    pub fn written(&self) -> &[usize] {
+    pub(crate) fn written(&self) -> &[usize] {
         &self.written
     }
 
@@ -218,7 +214,7 @@ impl TableSql {
     }
 
     /// Returns the condition for a row that has the key of `row` and is marked as deleted; `None` if the table cannot have one.
-    pub fn deleted_row_condition(&self, row: &Row) -> Result<Option<String>, Error> {
+    pub(crate) fn deleted_row_condition(&self, row: &Row) -> Result<Option<String>, Error> {
         let schema = &self.table.schema;
         let column = schema.column_with(ColumnRole::DeletedAt).filter(|_| schema.key.is_some());
         let condition = |at: usize| Ok(format!("{} AND {} IS NOT NULL", self.key_condition(row)?, self.quoted[at]));
@@ -226,12 +222,12 @@ impl TableSql {
     }
 
     /// The name of a column as SQL.
-    pub fn quoted_column(&self, at: usize) -> &str {
+    pub(crate) fn quoted_column(&self, at: usize) -> &str {
         &self.quoted[at]
     }
 
     /// Returns one value of a row as SQL; `None` if it is NULL.
-    pub fn value(&self, row: &Row, at: usize) -> Result<Option<String>, Error> {
+    pub(crate) fn value(&self, row: &Row, at: usize) -> Result<Option<String>, Error> {
         if self.split(row)?[at].is_none() {
             return Ok(None);
         }
@@ -250,7 +246,7 @@ impl TableSql {
     }
 
     /// Returns the statements for an effect's folded rows, excluding the changes in `in_order`.
-    pub fn folded_rows(
+    pub(crate) fn folded_rows(
         &self,
         effect: &TableEffect,
         limits: StatementLimits,
@@ -294,7 +290,7 @@ impl TableSql {
     }
 
     /// Returns the statements that compare the folded rows with their before images; none for `RowCheck::Key`.
-    pub fn check_images(
+    pub(crate) fn check_images(
         &self,
         effect: &TableEffect,
         limits: StatementLimits,
@@ -309,7 +305,7 @@ impl TableSql {
 
     /// Returns statements that lock rows without writing them. Their row count check fails if a row is missing. With
     /// `RowCheck::Image`, it also fails if a row differs.
-    pub fn lock<'a>(
+    pub(crate) fn lock<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,
         limits: StatementLimits,
@@ -324,7 +320,7 @@ impl TableSql {
 
     /// Returns a statement that locks one row per condition. Each condition must include the key. The row count check fails if a
     /// row is not found.
-    pub fn require(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
+    pub(crate) fn require(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
         locking(CheckedStatement::new(
             format!("{}{}", self.lock_images.head, conditions.join(" OR ")),
             conditions.len() as u64,
@@ -335,7 +331,7 @@ impl TableSql {
 
     /// Returns a statement that fails its row count check if any row matches one of the conditions. In a keyless table, it
     /// reads only the first `KEYLESS_ROWS_MAX` rows.
-    pub fn forbid(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
+    pub(crate) fn forbid(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
         let head = match self.table.schema.key {
             Some(_) => self.lock_images.head.clone(),
             None => {
@@ -355,7 +351,7 @@ impl TableSql {
     /// Rewrites folded updates as deletes and inserts if they may swap unique values, because every execution order of such
     /// updates may hit a duplicate key. Such swaps can result from a delete followed by an insert on the source, from a repair,
     /// or from a unique key that exists only on the target.
-    pub fn without_swaps<'a>(&self, effect: &'a TableEffect) -> Result<Cow<'a, TableEffect>, Error> {
+    pub(crate) fn without_swaps<'a>(&self, effect: &'a TableEffect) -> Result<Cow<'a, TableEffect>, Error> {
         let mut swapping = Vec::new();
         let mut kept = Vec::new();
         for update in &effect.updates {
@@ -377,7 +373,7 @@ impl TableSql {
 
     /// Returns whether the update changes only JSON values, in a way that the server may not detect, such as from 1 to 1.0. An
     /// UPDATE would then leave the row unchanged.
-    pub fn may_look_unchanged(&self, before: &Row, after: &Row) -> Result<bool, Error> {
+    pub(crate) fn may_look_unchanged(&self, before: &Row, after: &Row) -> Result<bool, Error> {
         if !self.has_json {
             return Ok(false);
         }
@@ -499,7 +495,7 @@ impl TableSql {
     }
 
     /// Formats the given columns of a row as an SQL tuple, such as `(1,'a')`.
-    pub fn tuple(&self, row: &Row, columns: &[usize]) -> Result<String, Error> {
+    pub(crate) fn tuple(&self, row: &Row, columns: &[usize]) -> Result<String, Error> {
         let mut sql = String::with_capacity(row.0.len() * 2 + 16);
         sql.push('(');
         self.write_columns(row, columns, ",", &mut sql, |sql, at, raw| self.push_literal(sql, at, raw))?;
@@ -507,7 +503,7 @@ impl TableSql {
         Ok(sql)
     }
 
-    pub fn assignments(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn assignments(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
         self.write_columns(row, &self.written, ", ", &mut sql, |sql, at, raw| {
             sql.push_str(&self.quoted[at]);
@@ -517,7 +513,7 @@ impl TableSql {
         Ok(sql)
     }
 
-    pub fn exact_condition(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn exact_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
         let compared: Vec<usize> = self.compared().collect();
         self.write_columns(row, &compared, " AND ", &mut sql, |sql, at, raw| {
@@ -527,7 +523,7 @@ impl TableSql {
     }
 
     /// Like `key_condition`, but does not match a key that is equal only in the target's collation.
-    pub fn exact_key_condition(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn exact_key_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
         self.write_columns(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
             self.push_exact_match(sql, at, raw)
@@ -536,7 +532,7 @@ impl TableSql {
     }
 
     /// Returns the condition on a row's key, such as `(a = 1 AND b = 'x')`.
-    pub fn key_condition(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn key_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::from("(");
         self.write_columns(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
             let column = &self.table.schema.columns[at];
@@ -552,7 +548,7 @@ impl TableSql {
     }
 
     /// Returns the row's key for error messages. For a keyless table, returns the first values of the row.
-    pub fn key_text(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn key_text(&self, row: &Row) -> Result<String, Error> {
         let columns = if self.table.schema.key.is_some() {
             self.key_columns()
         } else {
@@ -568,7 +564,7 @@ impl TableSql {
 
     /// Returns the key with its column names, for display and as a condition: `id = 17` or `(a, b) = (1, 2)`. For a keyless
     /// table, returns the first values of the row.
-    pub fn key_equation(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn key_equation(&self, row: &Row) -> Result<String, Error> {
         let text = self.key_text(row)?;
         let columns = self.key_columns().iter();
         let names: Vec<&str> = columns.map(|at| self.table.schema.columns[*at].name.as_str()).collect();
@@ -584,7 +580,7 @@ impl TableSql {
     }
 
     /// Appends the output of `write` for each of these columns to `sql`, with `separator` between them.
-    pub fn write_columns(
+    pub(crate) fn write_columns(
         &self,
         row: &Row,
         columns: &[usize],
@@ -602,11 +598,11 @@ impl TableSql {
         Ok(())
     }
 
-    pub fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, Error> {
+    pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, Error> {
         self.table.layout.values(row).map_err(|error| self.bad_row(error.to_string()))
     }
 
-    pub fn bad_row(&self, reason: String) -> Error {
+    pub(crate) fn bad_row(&self, reason: String) -> Error {
         Error::bad_row(&self.table.schema.name, reason)
     }
 }
@@ -624,7 +620,7 @@ fn locking(count: CheckedStatement) -> CheckedStatement {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::{row, table_with_key};
-    use peer_schema::table::schema::{SchemaId, TableSchema};
+    use peer_schema::table::{SchemaId, TableSchema};
 
     use super::*;
 

@@ -2,23 +2,23 @@
 //!
 //! `statement` creates the templates once per table and fills in the rows. This module handles no values.
 
-use peer_replication::apply::conflict::RowCheck;
+use peer_replication::apply::RowCheck;
 use peer_schema::quote;
-use peer_schema::table::schema::{ColumnKind, TableSchema};
+use peer_schema::table::{ColumnKind, TableSchema};
 
 #[derive(Clone, Debug)]
-pub struct StatementTemplate {
-    pub operation: &'static str,
-    pub head: String,
-    pub separator: &'static str,
-    pub tail: String,
+pub(crate) struct StatementTemplate {
+    pub(crate) operation: &'static str,
+    pub(crate) head: String,
+    pub(crate) separator: &'static str,
+    pub(crate) tail: String,
     /// Number of affected rows that the server reports for each row of the statement.
-    pub count: u64,
-    pub row: RowSyntax,
+    pub(crate) count: u64,
+    pub(crate) row: RowSyntax,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum RowSyntax {
+pub(crate) enum RowSyntax {
     /// All columns that are written: `(1,'a')`.
     Whole,
     Key,

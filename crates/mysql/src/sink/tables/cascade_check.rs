@@ -5,7 +5,7 @@
 
 use peer_schema::row::cascade::find_deep_cascade;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::schema::cascades::has_unlogged_cascades;
@@ -16,7 +16,7 @@ use crate::session::Session;
 ///
 /// # Errors
 /// `Unsuitable`, naming the first table that the cascade would not reach. Also fails if the query fails.
-pub async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<(), Error> {
     let Some(table) = find_deep_cascade(tables) else {
         return Ok(());
     };
@@ -24,7 +24,7 @@ pub async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<(), 
 }
 
 /// Like `check`, for a table that is already known to need a deep cascade.
-pub async fn require_engine_cascades(session: &mut Session, table: &TableName) -> Result<(), Error> {
+pub(crate) async fn require_engine_cascades(session: &mut Session, table: &TableName) -> Result<(), Error> {
     if has_unlogged_cascades(session).await? {
         return Ok(());
     }

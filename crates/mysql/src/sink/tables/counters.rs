@@ -21,7 +21,7 @@ const DEFAULT_WAIT: &str = "SET SESSION lock_wait_timeout = 10";
 
 /// Raises the table's `AUTO_INCREMENT` counter if it is too low; never lowers it. If other sessions keep the table locked, leaves
 /// the counter unchanged and logs what the operator should do.
-pub async fn raise(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
+pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
     let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", quote::table(table));
     session.execute(SHORT_WAIT).await?;
     let mut tries = 0;

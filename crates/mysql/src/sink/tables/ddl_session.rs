@@ -7,18 +7,13 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::JobId;
 use peer_replication::resync::ownership::TableOwnership;
-use peer_replication::scope::protected_schemas::shadow_schema;
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::column::ColumnDefault;
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::session::{DdlSession, sql_mode};
+use peer_replication::scope::shadow_schema;
+use peer_schema::definition::{ChangeIntent, ColumnDefault, DdlSession, TableChange, TableDefinition, sql_mode};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
@@ -31,7 +26,8 @@ use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::registered_session;
 
 /// No value is changed silently, and zero dates are accepted.
-pub const LOSSLESS_MODE: u64 = sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+pub(crate) const LOSSLESS_MODE: u64 =
+    sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
 
 /// `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
 const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
@@ -39,26 +35,26 @@ const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for one statement, enough to rebuild a table of terabytes. A dead server is detected much earlier, when the
 /// connection fails.
-pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Number of attempts for a statement that is blocked by another session's lock on the table. Each attempt waits 10 s.
 const LOCK_ATTEMPTS: u32 = 6;
 /// Pause between two tries to take the job's user lock.
 const CLEAR_DELAY: Duration = Duration::from_millis(100);
 
 /// Sets the session up for peer's own statements.
-pub async fn prepare(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn prepare(session: &mut Session) -> Result<(), Error> {
     session.configure(SessionPurpose::SchemaChange).await?;
     relax_checks(session).await
 }
 
 /// Configures the session to accept any table definition that the source has. It must not write rows until its strict mode is restored.
-pub async fn relax_checks(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn relax_checks(session: &mut Session) -> Result<(), Error> {
     session.ensure_settings(ACCEPT_ANY_DEFINITION).await
 }
 
 /// Runs one DDL statement with peer's own settings, however long it takes, and retries after a lock wait timeout. `tables` lists
 /// every table that the statement names.
-pub async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) -> Result<(), Error> {
+pub(crate) async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) -> Result<(), Error> {
     if let Some(table) = tables.iter().find(|table| !may_define_in(session, &table.schema)) {
         let excerpt = Redactable::sensitive(sql.chars().take(200).collect::<String>());
         return Err(Error::refused(Fault::new(
@@ -86,7 +82,7 @@ pub async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) 
 }
 
 /// Runs `ALTER TABLE` with these clauses, which must not name another table.
-pub async fn alter(session: &mut Session, table: &TableName, clauses: &str) -> Result<(), Error> {
+pub(crate) async fn alter(session: &mut Session, table: &TableName, clauses: &str) -> Result<(), Error> {
     statement(session, &format!("ALTER TABLE {} {clauses}", quote::table(table)), &[table]).await
 }
 
@@ -96,7 +92,7 @@ fn may_define_in(session: &Session, schema: &str) -> bool {
 }
 
 /// Takes the job's user lock. If a session of an older owner still holds the lock, that session is killed.
-pub async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
     // User locks are server-wide, and another cluster may run a job of the same name with its own meta schema.
     let name = &hex256(format!("ddl\n{}\n{job}", meta.schema()).as_bytes())[..60];
     let deadline = Instant::now() + CLEAR_TIMEOUT;
@@ -118,7 +114,7 @@ pub async fn lock(session: &mut Session, control: &mut Session, meta: &Meta, job
 
 /// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
 /// all.
-pub fn resync_mode(ownership: &TableOwnership) -> u64 {
+pub(crate) fn resync_mode(ownership: &TableOwnership) -> u64 {
     if ownership.has_all_rows() {
         LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
     } else {
@@ -128,7 +124,7 @@ pub fn resync_mode(ownership: &TableOwnership) -> u64 {
 
 /// Like `alter_as`, for a table that is resynchronized afterwards. MySQL refuses to fill a new column from a nondeterministic
 /// default, so such a column is added first, and gets its default in a second statement.
-pub async fn alter_before_resync(
+pub(crate) async fn alter_before_resync(
     session: &mut Session,
     name: &TableName,
     change: TableChange<'_>,
@@ -160,7 +156,7 @@ pub async fn alter_before_resync(
 
 /// Makes `change` in the table `name`, whose definition is `current`. The statement runs under those settings of a source's session
 /// that determine the values of existing rows.
-pub async fn alter_as(
+pub(crate) async fn alter_as(
     session: &mut Session,
     name: &TableName,
     change: TableChange<'_>,

@@ -3,11 +3,10 @@
 //! The binary log does not record the time zone in which a row passed such a check on the source. MariaDB also has other rules for
 //! some functions than MySQL, and lets existing rows violate the check of a new JSON column.
 
-use peer_schema::definition::safety::is_doubtful_check;
-use peer_schema::definition::server::ServerVersion;
+use peer_schema::definition::{ServerVersion, is_doubtful_check};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tracing::warn;
 
 use crate::error::Error;
@@ -19,7 +18,7 @@ const CHECK_VIOLATED: u16 = 3819;
 
 /// Returns the table and the name of the CHECK constraint named in `error`. Returns `None` if the error has another cause, or if the
 /// source must have evaluated the constraint in the same way.
-pub fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(TableName, String)> {
+pub(crate) fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(TableName, String)> {
     let (table, message) = match error {
         Error::InTransaction { error, .. } => return doubtful_check(error, tables),
         Error::Server {
@@ -50,7 +49,7 @@ pub fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(TableNam
     Some((table.name.clone(), name.to_owned()))
 }
 
-pub async fn disable(owner: &mut Owner, (table, check): &(TableName, String)) -> Result<(), Error> {
+pub(crate) async fn disable(owner: &mut Owner, (table, check): &(TableName, String)) -> Result<(), Error> {
     let mut session = owner.connect_for_schema_change().await?;
     let clause = format!("ALTER CHECK {} NOT ENFORCED", quote::identifier(check));
     ddl_session::alter(&mut session, table, &clause).await?;

@@ -1,9 +1,9 @@
 //! Creates and prepares the tables of a job in the target: definitions, indexes, triggers and AUTO_INCREMENT counters.
 
-pub mod cascade_check;
+pub(crate) mod cascade_check;
 pub mod counters;
 pub mod create;
-pub mod ddl_session;
-pub mod doubtful_checks;
-pub mod shared;
+pub(crate) mod ddl_session;
+pub(crate) mod doubtful_checks;
+pub(crate) mod shared;
 pub mod triggers;

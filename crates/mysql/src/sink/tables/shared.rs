@@ -10,15 +10,15 @@ use std::collections::HashSet;
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::ids::{Incarnation, JobId, JobName};
-use peer_replication::job::remedy::Remedy;
+use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
-use peer_replication::stream::schema_change::Ddl;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_replication::scope::{ORIGIN_FIX, RowSubset, may_collide};
+use peer_replication::stream::Ddl;
+use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::{Error, Fix};
 use crate::meta_schema::TARGET_NAME;
@@ -32,7 +32,7 @@ use crate::source::chunks::chunk_reader::filter_sql;
 
 /// Another source table that is replicated into the same target table.
 #[derive(Debug)]
-pub struct SharedTableWriter {
+pub(crate) struct SharedTableWriter {
     /// Description for messages, such as `table s.t of this job` or `table s.t of job x`.
     pub who: String,
     /// `None` if the table belongs to this job.
@@ -43,7 +43,7 @@ pub struct SharedTableWriter {
 impl SharedTableWriter {
     /// Whether the target table may already contain rows from this writer. That is the case if the writer belongs to another job,
     /// or if this job already replicates it into the table. `known` lists the job's tables as recorded on the target.
-    pub fn may_have_rows(&self, known: &[TableSchema]) -> bool {
+    pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
         let target = fold_case(self.table.target_name());
         let is_it = |known: &TableSchema| known.name == self.table.name && fold_case(known.target_name()) == target;
         self.job.is_some() || known.iter().any(is_it)
@@ -51,7 +51,7 @@ impl SharedTableWriter {
 }
 
 /// Returns who else writes to the target table of `table`. `tables` are this job's tables.
-pub async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
+pub(crate) async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
     let meta = owner.meta().clone();
     let job = owner.job().clone();
     let others = others(&mut *owner.control().await?, &meta, &job, tables, table).await?;
@@ -60,7 +60,11 @@ pub async fn writers(owner: &mut Owner, tables: &[TableSchema], table: &TableSch
 }
 
 /// Names `table` and the other shards whose row one of its rows may have collided with; `None` if there are none.
-pub async fn colliding_shards(owner: &mut Owner, tables: &[TableSchema], table: &TableSchema) -> Result<Option<String>, Error> {
+pub(crate) async fn colliding_shards(
+    owner: &mut Owner,
+    tables: &[TableSchema],
+    table: &TableSchema,
+) -> Result<Option<String>, Error> {
     const NAMED_MAX: usize = 5;
     let meta = owner.meta().clone();
     let job = owner.job().clone();
@@ -79,7 +83,7 @@ pub async fn colliding_shards(owner: &mut Owner, tables: &[TableSchema], table: 
 }
 
 /// Like `writers`, given the result of `others`.
-pub async fn classify(
+pub(crate) async fn classify(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
@@ -93,7 +97,7 @@ pub async fn classify(
 }
 
 /// Returns the other source tables that are replicated into the same target table. `tables` are this job's tables.
-pub async fn others(
+pub(crate) async fn others(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
@@ -105,7 +109,7 @@ pub async fn others(
 }
 
 /// Returns those of a job's target tables that may have another writer. `targets` has one entry for each of the job's tables.
-pub async fn possibly_shared(owner: &mut Owner, targets: &[TableName]) -> Result<HashSet<TableName>, Error> {
+pub(crate) async fn possibly_shared(owner: &mut Owner, targets: &[TableName]) -> Result<HashSet<TableName>, Error> {
     let sql = format!(
         "SELECT CAST({TARGET_NAME} AS BINARY) FROM {} WHERE job <> {}",
         owner.meta().table("table_definition"),
@@ -118,7 +122,7 @@ pub async fn possibly_shared(owner: &mut Owner, targets: &[TableName]) -> Result
 }
 
 /// Returns the source tables, from `tables` and from other jobs, that are replicated into this target table.
-pub async fn writers_of<'a>(
+pub(crate) async fn writers_of<'a>(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
@@ -162,7 +166,7 @@ pub async fn writers_of<'a>(
 }
 
 /// Whether the target table exists, and has rows of `TableSchema::owned_part`.
-pub async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result<bool, Error> {
+pub(crate) async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result<bool, Error> {
     let part = source.owned_part(None);
     let found = inspect::definition(session, &part.name).await?.unwrap_or_default();
     // An unsuitable table is reported when it is checked.
@@ -177,7 +181,11 @@ pub async fn has_own_rows(session: &mut Session, source: &TableSchema) -> Result
 }
 
 /// Whether the target table of `table` has rows with an origin that neither it nor one of `others` has.
-pub async fn has_former_shards(session: &mut Session, table: &TableSchema, others: &[SharedTableWriter]) -> Result<bool, Error> {
+pub(crate) async fn has_former_shards(
+    session: &mut Session,
+    table: &TableSchema,
+    others: &[SharedTableWriter],
+) -> Result<bool, Error> {
     let target = table.on_target();
     let shards = others.iter().map(|other| &other.table).chain([table]);
     let origins = shards.filter_map(|shard| RowFilter::new(&shard.transforms().origin_filter()?, &target).ok());
@@ -186,7 +194,7 @@ pub async fn has_former_shards(session: &mut Session, table: &TableSchema, other
 }
 
 /// Searches a table, which may take long.
-pub async fn has_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
+pub(crate) async fn has_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
     let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table));
     let searching = session.with_timeout(STATEMENT_TIMEOUT, "a search for rows", async |conn| {
         conn.query_first::<u8, _>(sql).await
@@ -195,7 +203,7 @@ pub async fn has_rows_where(session: &mut Session, table: &TableName, condition:
 }
 
 /// Records for all jobs involved that `table` now shares its target table with `others`.
-pub async fn record(
+pub(crate) async fn record(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,
@@ -214,7 +222,7 @@ pub async fn record(
 }
 
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.
-pub fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
+pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
     let target = table.on_target();
     let rows = RowSubset::from_table(table);
     let key = target.key_names();
@@ -242,7 +250,7 @@ pub fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Er
 }
 
 /// Returns the error for a statement that would also affect other writers' rows. `other` names such a writer, with a verb.
-pub fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
+pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
     let target = table.target_name();
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
@@ -262,7 +270,7 @@ pub fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error 
 }
 
 /// Like `shared_table_error`, for a job with a loop guard, where any manual change on the target is replicated back to the source.
-pub fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
+pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: ddl.excerpt().map(|statement| {
@@ -280,7 +288,7 @@ pub fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
 }
 
 /// Returns the error for a keyless copy that cannot restart, because its rows cannot be told from identical rows of other writers.
-pub fn reset_refused(table: &TableSchema) -> Error {
+pub(crate) fn reset_refused(table: &TableSchema) -> Error {
     let target = table.target_name();
     Error::Unsuitable {
         object: format!("table {target} on the target"),
@@ -300,7 +308,7 @@ fn fold_case(name: &TableName) -> String {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

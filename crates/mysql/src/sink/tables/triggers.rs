@@ -7,7 +7,7 @@
 //! The triggers of pt-online-schema-change are the exception. They copy each write into the tool's new table, so they must stay,
 //! and they must fire for the job's writes too. Row events fire no triggers, so such a table is written with SQL.
 
-use peer_replication::scope::online_tool::is_tool_trigger;
+use peer_replication::scope::is_tool_trigger;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use tracing::warn;
@@ -40,7 +40,7 @@ impl Trigger {
 ///
 /// # Errors
 /// `Unsuitable` with the statement that grants the privilege; or a query failed.
-pub async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
+pub(crate) async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
     let Some(fix) = Grants::read(&mut *owner.control().await?)
         .await?
         .missing_grants(&["TRIGGER"], tables)
@@ -58,7 +58,7 @@ pub async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -> Resul
 }
 
 /// Logs a warning if the account cannot see triggers, which means that the privilege was revoked after the job started.
-pub async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
+pub(crate) async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
     if let Some(fix) = Grants::read(&mut *owner.control().await?)
         .await?
         .missing_grants(&["TRIGGER"], tables)
@@ -74,7 +74,7 @@ pub async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(
 /// # Errors
 /// `Unsuitable` if there are triggers that may not be dropped; the error names the triggers of the first affected table. Also
 /// fails if a statement fails.
-pub async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: bool) -> Result<(), Error> {
+pub(crate) async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: bool) -> Result<(), Error> {
     let triggers = triggers(&mut *owner.control().await?, tables).await?;
     let Some(first) = triggers.first() else { return Ok(()) };
     if !are_dropped {

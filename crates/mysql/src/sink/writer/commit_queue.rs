@@ -13,17 +13,12 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use peer_flow::join::unwrap_join;
-use peer_replication::apply::concurrency::{Completion, Concurrency};
-use peer_replication::apply::conflict::RowCheck;
 use peer_replication::apply::dependencies::{self, Schedule, WriteSet};
-use peer_replication::apply::group::Group;
-use peer_replication::apply::net_effect::TableEffect;
-use peer_replication::apply::writer_limit::{ConnectionRefusals, WriterLimit};
+use peer_replication::apply::{Completion, Concurrency, ConnectionRefusals, Group, RowCheck, TableEffect, WriterLimit};
 use peer_replication::ids::Seq;
-use peer_replication::job::spec::{ApplySpec, ThreadLimit};
-use peer_replication::stream::item::Chunk;
-use peer_replication::stream::progress::CopyRow;
-use peer_schema::table::schema::SchemaId;
+use peer_replication::job::{ApplySpec, ThreadLimit};
+use peer_replication::stream::{Chunk, CopyRow};
+use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -172,13 +167,13 @@ impl CommitQueue {
     }
 
     /// Returns the limit that applies because the target has recently refused a connection.
-    pub fn writer_limit(&self) -> Option<WriterLimit> {
+    pub(crate) fn writer_limit(&self) -> Option<WriterLimit> {
         self.refusals.limit(self.began.elapsed())
     }
 
     /// Returns the maximum memory size of one group, chosen so that the groups on all connections together stay within the memory
     /// limit.
-    pub fn group_weight(&self) -> u64 {
+    pub(crate) fn group_weight(&self) -> u64 {
         self.weight_max / (self.concurrency.limit() as u64 + 1).max(4)
     }
 
@@ -186,7 +181,7 @@ impl CommitQueue {
         self.in_flight.is_empty() && self.ended.is_none()
     }
 
-    pub fn has_chunks(&self) -> bool {
+    pub(crate) fn has_chunks(&self) -> bool {
         self.newest().is_some_and(|ticket| !ticket.next.copied.is_empty())
     }
 
@@ -197,7 +192,7 @@ impl CommitQueue {
     }
 
     /// Returns the approximate bytes of memory that the work in flight holds.
-    pub fn weight(&self) -> u64 {
+    pub(crate) fn weight(&self) -> u64 {
         self.in_flight.iter().map(|in_flight| in_flight.ticket.weight).sum()
     }
 
@@ -205,24 +200,24 @@ impl CommitQueue {
         self.in_flight.len() < self.concurrency.limit() && self.weight() < self.weight_max
     }
 
-    pub fn groups_are_serial(&self) -> bool {
+    pub(crate) fn groups_are_serial(&self) -> bool {
         self.groups.serial_count > 0
     }
 
-    pub fn chunks_are_serial(&self) -> bool {
+    pub(crate) fn chunks_are_serial(&self) -> bool {
         self.chunks.serial_count > 0
     }
 
-    pub fn count_serial_group(&mut self) {
+    pub(crate) fn count_serial_group(&mut self) {
         self.groups.serial_count = self.groups.serial_count.saturating_sub(1);
     }
 
-    pub fn count_serial_chunk(&mut self) {
+    pub(crate) fn count_serial_chunk(&mut self) {
         self.chunks.serial_count = self.chunks.serial_count.saturating_sub(1);
     }
 
     /// Starts executing a transaction, which commits after all that were submitted before it.
-    pub async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
+    pub(crate) async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
         if let Work::Group(group) = &work {
             writer.table_manager().check_cascades(group).await?;
         }
@@ -289,7 +284,7 @@ impl CommitQueue {
 
     /// Ensures that a connection is available for `submit`. Returns false if the server refuses a new connection, in which case a
     /// transaction in flight must finish first. After a refusal, the queue uses fewer connections for a while.
-    pub async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
+    pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
         match self.connection(owner).await {
             Ok(session) => self.release(session),
             Err(error) if !self.is_empty() && error.is_connection_limit() => {
@@ -305,7 +300,7 @@ impl CommitQueue {
     }
 
     /// While the target refuses new connections, gives an idle one to a committer that would have to open its own.
-    pub fn lend_if_limited(&mut self, committer: &mut Committer) {
+    pub(crate) fn lend_if_limited(&mut self, committer: &mut Committer) {
         if self.writer_limit().is_some()
             && !committer.has_session()
             && let Some(session) = self.idle.pop()
@@ -315,7 +310,7 @@ impl CommitQueue {
     }
 
     /// Closes idle connections before other work needs new ones.
-    pub async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
+    pub(crate) async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
         let kept = self.idle.len().min(self.refusals.idle_max());
         close_all(self.idle.split_off(kept), owner).await
     }
@@ -345,7 +340,7 @@ impl CommitQueue {
 
     /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
     /// flight is reapplied serially and returned.
-    pub async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
         let Some((ticket, FinishedTask { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
@@ -414,7 +409,7 @@ impl CommitQueue {
 
     /// Takes a connection from the pool, or opens a new one. Connections that have been idle for a while are discarded first,
     /// because the server may already have closed them.
-    pub async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
+    pub(crate) async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
         self.close_idle(owner).await?;
         match self.idle.pop() {
             Some(session) => Ok(session),
@@ -423,12 +418,12 @@ impl CommitQueue {
     }
 
     /// Puts a connection back into the pool. The connection must have no open transaction.
-    pub fn release(&mut self, session: ApplySession) {
+    pub(crate) fn release(&mut self, session: ApplySession) {
         self.idle.push(session);
     }
 
     /// Closes connections that were idle for a while.
-    pub async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
+    pub(crate) async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
         let idle = std::mem::take(&mut self.idle);
         let (old, kept) = idle
             .into_iter()
@@ -438,7 +433,7 @@ impl CommitQueue {
     }
 
     /// Closes the idle connections. Busy connections are closed when their tasks end.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         for session in self.idle {
             session.close().await;
         }

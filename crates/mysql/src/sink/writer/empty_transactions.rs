@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use peer_replication::apply::group::Group;
+use peer_replication::apply::Group;
 use tokio::time::Instant;
 
 /// Minimum interval between commits that write only progress (docs/algorithms/fenced-commit.md#empty).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub struct EmptyTransactions {
+pub(crate) struct EmptyTransactions {
     /// The pending empty transactions as one group without rows; `None` if there are none.
     group: Option<Group>,
     written_at: Instant,
@@ -27,7 +27,7 @@ impl Default for EmptyTransactions {
 }
 
 impl EmptyTransactions {
-    pub fn add(&mut self, group: Group) {
+    pub(crate) fn add(&mut self, group: Group) {
         let all = self.group.get_or_insert_default();
         all.added.union(&group.added);
         all.fingerprint.append(&group.fingerprint);
@@ -37,23 +37,23 @@ impl EmptyTransactions {
     }
 
     /// Returns the pending empty transactions as one group; `None` if there are none.
-    pub fn group(&self) -> Option<&Group> {
+    pub(crate) fn group(&self) -> Option<&Group> {
         self.group.as_ref()
     }
 
     /// Returns whether progress has not been written for so long that these transactions should be committed alone.
-    pub fn are_due(&self) -> bool {
+    pub(crate) fn are_due(&self) -> bool {
         self.group.is_some() && self.written_at.elapsed() >= PROGRESS_INTERVAL
     }
 
     /// Removes and returns the transactions. The caller must commit them.
-    pub fn take(&mut self) -> Option<Group> {
+    pub(crate) fn take(&mut self) -> Option<Group> {
         self.written_at = Instant::now();
         self.group.take()
     }
 
     /// Adds the transactions to the group that follows them and is about to be committed.
-    pub fn join(&mut self, group: &mut Group) {
+    pub(crate) fn join(&mut self, group: &mut Group) {
         if let Some(mut empty) = self.take() {
             group.added.union(&empty.added);
             empty.fingerprint.append(&group.fingerprint);

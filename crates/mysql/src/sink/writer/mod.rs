@@ -2,11 +2,10 @@
 //!
 //! The serial writer also applies the work that `commit_queue` could not commit. It hands rows that fail to the conflict resolver.
 
-use peer_replication::apply::group::Group;
+use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
-use peer_replication::stream::item::{Chunk, TxnPart};
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
+use peer_replication::stream::{Chunk, TxnPart};
+use peer_schema::row::{Change, Row};
 
 use crate::error::Error;
 use crate::sink::committer::Committer;
@@ -16,20 +15,23 @@ use crate::sink::rows::row_events::is_row_event;
 use crate::sink::table_manager::TableManager;
 use crate::sink::target_tables::{GROUP_ROWS_MIN, PREFER_SQL, TargetTables};
 
-pub mod commit_queue;
-pub mod empty_transactions;
-pub mod multipart_transaction;
+pub(crate) mod commit_queue;
+pub(crate) mod empty_transactions;
+pub(crate) mod multipart_transaction;
+
+pub use commit_queue::{CommitQueue, CompletedWork, Work};
+pub use multipart_transaction::MultipartTransaction;
 
 /// Applies one target transaction at a time. Borrowed from `Target` for one operation.
 #[derive(Debug)]
-pub struct TransactionWriter<'a> {
+pub(crate) struct TransactionWriter<'a> {
     committer: &'a mut Committer,
     tables: &'a mut TargetTables,
     conflicts: &'a mut ConflictState,
 }
 
 impl<'a> TransactionWriter<'a> {
-    pub fn new(committer: &'a mut Committer, tables: &'a mut TargetTables, conflicts: &'a mut ConflictState) -> Self {
+    pub(crate) fn new(committer: &'a mut Committer, tables: &'a mut TargetTables, conflicts: &'a mut ConflictState) -> Self {
         Self {
             committer,
             tables,
@@ -37,7 +39,7 @@ impl<'a> TransactionWriter<'a> {
         }
     }
 
-    pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+    pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         if group.changes == 0 && group.tables.is_empty() {
             let next = self.committer.committed().after(group);
             return Box::pin(self.committer.commit_position(next, group.commit_us)).await;
@@ -66,7 +68,7 @@ impl<'a> TransactionWriter<'a> {
     }
 
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
-    pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+    pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
         self.table_manager().prepare_row_events().await?;
         let limits = self.committer.limits().await?;
         let statements = self

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use peer_flow::join::unwrap_join;
-use peer_replication::apply::group::Group;
+use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -30,7 +30,7 @@ pub struct MultipartTransaction<'a> {
 
 /// The state that carries over from one part to the next.
 #[derive(Debug, Default)]
-pub struct MultipartState {
+pub(crate) struct MultipartState {
     conflicts: RowConflicts,
     in_flight: Option<PartInFlight>,
     /// The limits of the transaction's connection; `None` before its first part.
@@ -48,7 +48,7 @@ struct PartInFlight {
 }
 
 impl<'a> MultipartTransaction<'a> {
-    pub fn new(state: &'a mut MultipartState, writer: TransactionWriter<'a>) -> Self {
+    pub(crate) fn new(state: &'a mut MultipartState, writer: TransactionWriter<'a>) -> Self {
         Self { state, writer }
     }
 
@@ -141,7 +141,7 @@ impl<'a> MultipartTransaction<'a> {
 
     /// Collects the result of a part that has finished executing, so that its connection returns to the writer instead of sitting
     /// idle in the finished task.
-    pub async fn collect_finished(&mut self) -> Result<(), Error> {
+    pub(crate) async fn collect_finished(&mut self) -> Result<(), Error> {
         if self.state.in_flight.as_ref().is_some_and(|part| part.task.is_finished()) {
             self.complete().await?;
         }

@@ -11,18 +11,14 @@
 use std::collections::VecDeque;
 
 use mysql_common::binlog::events::BinlogEventHeader;
-use peer_replication::ddl::scope::TableImpact;
+use peer_replication::ddl::TableImpact;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
-use peer_replication::job::remedy::Remedy;
+use peer_replication::job::Remedy;
 use peer_replication::redactable;
-use peer_replication::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::schema_change::DdlStep;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_schema::row::change::{Change, memory_bytes};
+use peer_replication::scope::META_SCHEMA_DEFAULT;
+use peer_replication::stream::{BinlogPosition, DdlStep, Origin, ReaderEvent, TransactionId, TransactionSet};
+use peer_schema::row::{Change, memory_bytes};
 
 use crate::error::{Error, Fix};
 use crate::error_fix::{GENERATE_OR_OMIT, RESYNC};
@@ -62,7 +58,7 @@ struct OpenTransaction {
 }
 
 #[derive(Debug, Default)]
-pub struct Assembler {
+pub(crate) struct Assembler {
     /// `host:port` of the source, for errors.
     address: String,
     scope: Scope,
@@ -90,10 +86,10 @@ pub struct Assembler {
 }
 
 /// The result of one binlog event; `None` if there is nothing to emit yet.
-pub type Assembled = Result<Option<ReaderEvent>, Error>;
+pub(crate) type Assembled = Result<Option<ReaderEvent>, Error>;
 
 impl Assembler {
-    pub fn new(address: String, scope: Scope) -> Self {
+    pub(crate) fn new(address: String, scope: Scope) -> Self {
         Self {
             address,
             scope,
@@ -104,44 +100,44 @@ impl Assembler {
 
     /// From now on, reports who wrote each transaction and where its rows are in the binlog, and emits schema changes with their
     /// original text.
-    pub fn enable_details(&mut self, with_queries: bool) {
+    pub(crate) fn enable_details(&mut self, with_queries: bool) {
         self.details = Some(DetailReader::new(with_queries));
     }
 
     /// Reads the origin marks in this meta schema, and reports the progress of `reverse_job`, which writes to this server.
-    pub fn read_marks(&mut self, meta_schema: String, reverse_job: Option<JobName>) {
+    pub(crate) fn read_marks(&mut self, meta_schema: String, reverse_job: Option<JobName>) {
         (self.meta_schema, self.reverse_job) = (meta_schema, reverse_job);
     }
 
     /// Configures the assembler for changes that are only observed, never applied. In this mode it only reports statements, and skips any
     /// rows that do not match the known table definition. These would otherwise end the stream or be refused.
-    pub fn set_observe_only(&mut self) {
+    pub(crate) fn set_observe_only(&mut self) {
         self.is_observing = true;
     }
 
     /// From now on, emits these transactions without their changes. Their schema changes are still emitted, because only the sink
     /// knows how skipping one affects later rows.
-    pub fn skip(&mut self, skips: TransactionSet) {
+    pub(crate) fn skip(&mut self, skips: TransactionSet) {
         self.skips = skips;
     }
 
     /// Sets the position up to which the copy includes the rows of all committed XA transactions.
-    pub fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
+    pub(crate) fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
         self.prepared.set_copied_until(position);
     }
 
     /// Returns the next queued event; `None` if the assembler is ready for the next binlog event.
-    pub fn next_ready(&mut self) -> Option<ReaderEvent> {
+    pub(crate) fn next_ready(&mut self) -> Option<ReaderEvent> {
         self.ready.pop_front()
     }
 
     /// Returns the statement that is waiting for conversion to UTF-8, if any. `resume_converted` continues with it.
-    pub fn unconverted(&self) -> Option<&Statement<'static>> {
+    pub(crate) fn unconverted(&self) -> Option<&Statement<'static>> {
         self.unconverted.as_ref()
     }
 
     /// Continues with the waiting statement; `in_utf8` is `None` if the source cannot convert it.
-    pub fn resume_converted(&mut self, in_utf8: Option<String>) -> Assembled {
+    pub(crate) fn resume_converted(&mut self, in_utf8: Option<String>) -> Assembled {
         match self.unconverted.take() {
             Some(statement) => self.read_statement(&statement.converted(in_utf8)),
             None => Ok(None),
@@ -150,13 +146,13 @@ impl Assembler {
 
     /// Returns the tables and end position of the statement that is waiting for `resume_checked`; `None` if no statement is
     /// waiting.
-    pub fn unchecked(&self) -> Option<(&OtherTables, BinlogPosition)> {
+    pub(crate) fn unchecked(&self) -> Option<(&OtherTables, BinlogPosition)> {
         let (statement, tables) = self.unchecked.as_ref()?;
         Some((tables, self.position(statement.end())))
     }
 
     /// Completes the check of the pending statement: skips the statement if `doubt` is `None`, and fails otherwise.
-    pub fn resume_checked(&mut self, doubt: Option<WriteRisk>) -> Assembled {
+    pub(crate) fn resume_checked(&mut self, doubt: Option<WriteRisk>) -> Assembled {
         match (self.unchecked.take(), doubt) {
             // The text is not quoted, because the secret may forbid the schema to which it writes (P13).
             (Some(_), Some(doubt)) => Err(self.refused(
@@ -168,7 +164,7 @@ impl Assembler {
         }
     }
 
-    pub fn push(&mut self, entry: LogEntry) -> Assembled {
+    pub(crate) fn push(&mut self, entry: LogEntry) -> Assembled {
         match entry {
             LogEntry::Begin(head) => self.begin(&head),
             LogEntry::Event(event, end) => self.read(&event, end),
@@ -686,7 +682,7 @@ impl Assembler {
     }
 
     /// Returns the error for a corrupt stream.
-    pub fn broken(&self, reason: impl Into<Redactable>) -> Error {
+    pub(crate) fn broken(&self, reason: impl Into<Redactable>) -> Error {
         Error::BrokenStream {
             address: self.address.clone(),
             gtid: self.transaction(),
@@ -720,12 +716,11 @@ impl Assembler {
 #[cfg(test)]
 mod tests {
 
-    use peer_replication::diagnostic::disposition::Disposition;
-    use peer_replication::stream::schema_change::DdlStep;
+    use peer_replication::diagnostic::Disposition;
+    use peer_replication::stream::DdlStep;
     use peer_schema::fixtures::table_of;
-    use peer_schema::row::change::Change;
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::schema::{ColumnKind, SchemaId};
+    use peer_schema::row::{Change, Row};
+    use peer_schema::table::{ColumnKind, SchemaId};
 
     use super::*;
     use crate::source::binlog::dump_feed::FeedItem;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::stream::{TransactionId, TransactionSet};
 use tokio::sync::{Notify, mpsc};
 
 use crate::error::Error;
@@ -22,7 +22,7 @@ const DELIVERY_BYTES: usize = 256;
 const BATCHES_MAX: usize = 2 * OVERFLOW_BYTES / DELIVERY_BYTES;
 
 #[derive(Debug)]
-pub enum Delivery {
+pub(crate) enum Delivery {
     Entry(LogEntry),
     /// Bytes of the dump, as the server sent them.
     Bytes(Vec<u8>),
@@ -49,7 +49,7 @@ impl Delivery {
 pub struct Urgency(Arc<AtomicBool>);
 
 impl Urgency {
-    pub fn set(&self, is_urgent: bool) {
+    pub(crate) fn set(&self, is_urgent: bool) {
         self.0.store(is_urgent, Ordering::Relaxed);
     }
 
@@ -72,7 +72,7 @@ struct Backlog {
 }
 
 /// Creates a queue that signals `wake` when it has room again, and when its receiver is dropped.
-pub fn queue(wake: Arc<Notify>) -> (DeliverySender, DeliveryReceiver) {
+pub(crate) fn queue(wake: Arc<Notify>) -> (DeliverySender, DeliveryReceiver) {
     let (sender, batches) = mpsc::channel(BATCHES_MAX);
     let backlog = Arc::new(Backlog {
         bytes: AtomicUsize::new(0),
@@ -92,7 +92,7 @@ pub fn queue(wake: Arc<Notify>) -> (DeliverySender, DeliveryReceiver) {
 }
 
 #[derive(Debug)]
-pub struct DeliverySender {
+pub(crate) struct DeliverySender {
     batches: mpsc::Sender<Batch>,
     backlog: Arc<Backlog>,
     unsent: Batch,
@@ -100,13 +100,13 @@ pub struct DeliverySender {
 
 impl DeliverySender {
     /// Adds to the batch that `send` passes on.
-    pub fn push(&mut self, delivery: Delivery) {
+    pub(crate) fn push(&mut self, delivery: Delivery) {
         self.unsent.bytes += delivery.weight();
         self.unsent.deliveries.push(delivery);
     }
 
     /// Returns false if the subscriber has left.
-    pub fn send(&mut self) -> bool {
+    pub(crate) fn send(&mut self) -> bool {
         if self.unsent.deliveries.is_empty() {
             return !self.batches.is_closed();
         }
@@ -114,21 +114,21 @@ impl DeliverySender {
         self.batches.try_send(std::mem::take(&mut self.unsent)).is_ok()
     }
 
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.backlog.bytes.load(Ordering::Acquire) < DEMAND_BYTES
     }
 
-    pub fn is_overflowing(&self) -> bool {
+    pub(crate) fn is_overflowing(&self) -> bool {
         !self.unsent.deliveries.is_empty() && self.backlog.bytes.load(Ordering::Acquire) > OVERFLOW_BYTES
     }
 
-    pub fn set_wake(&self, wake: Arc<Notify>) {
+    pub(crate) fn set_wake(&self, wake: Arc<Notify>) {
         *self.backlog.wake.lock() = wake;
     }
 }
 
 #[derive(Debug)]
-pub struct DeliveryReceiver {
+pub(crate) struct DeliveryReceiver {
     batches: mpsc::Receiver<Batch>,
     backlog: Arc<Backlog>,
     current: std::vec::IntoIter<Delivery>,
@@ -136,7 +136,7 @@ pub struct DeliveryReceiver {
 
 impl DeliveryReceiver {
     /// Returns the next delivery; `None` after the last one. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<Delivery> {
+    pub(crate) async fn recv(&mut self) -> Option<Delivery> {
         if let Some(delivery) = self.current.next() {
             return Some(delivery);
         }

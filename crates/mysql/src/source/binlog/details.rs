@@ -4,8 +4,7 @@
 
 use std::sync::Arc;
 
-use peer_replication::stream::log_details::{LogAuthor, RowLocation};
-use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::{LogAuthor, ReaderEvent, RowLocation};
 
 use crate::source::binlog::event::{Event, kind};
 
@@ -15,14 +14,14 @@ const QUERY_BYTES_MAX: usize = 16 << 10;
 
 /// Collects the binlog details of the open transaction.
 #[derive(Debug)]
-pub struct DetailReader {
+pub(crate) struct DetailReader {
     reads_queries: bool,
     author: LogAuthor,
     query: Option<Arc<str>>,
 }
 
 impl DetailReader {
-    pub fn new(reads_queries: bool) -> Self {
+    pub(crate) fn new(reads_queries: bool) -> Self {
         Self {
             reads_queries,
             author: LogAuthor::default(),
@@ -30,15 +29,15 @@ impl DetailReader {
         }
     }
 
-    pub fn author(&self) -> LogAuthor {
+    pub(crate) fn author(&self) -> LogAuthor {
         self.author
     }
 
-    pub fn begin(&mut self, server_id: u32) {
+    pub(crate) fn begin(&mut self, server_id: u32) {
         (self.author.server_id, self.query) = (server_id, None);
     }
 
-    pub fn record(&mut self, event: &Event) {
+    pub(crate) fn record(&mut self, event: &Event) {
         let body = event.data();
         match event.kind() {
             kind::QUERY => self.author.thread = body.first_chunk().copied().map_or(0, u32::from_le_bytes),
@@ -53,7 +52,7 @@ impl DetailReader {
     }
 
     /// Returns the event that must precede `assembled`, if any. `assembled` came from a binlog event that ends at `end`.
-    pub fn before(&self, assembled: &ReaderEvent, event: &Event, end: u64) -> Option<ReaderEvent> {
+    pub(crate) fn before(&self, assembled: &ReaderEvent, event: &Event, end: u64) -> Option<ReaderEvent> {
         let header = event.header();
         let query = match assembled {
             ReaderEvent::Changes { .. } => self.query.clone(),

@@ -13,8 +13,7 @@ use mysql_common::packets::{ComRegisterSlave, GnoInterval, Sid, Tag};
 use peer_flow::login::credentials::credentials_of;
 use peer_replication::ids::{ClusterId, JobId};
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::stream::position::{DumpStart, FIRST_EVENT};
-use peer_replication::stream::transaction_set::{PositionForm, SourceId, TransactionSet};
+use peer_replication::stream::{DumpStart, FIRST_EVENT, PositionForm, SourceId, TransactionSet};
 use peer_schema::stable_hash::{hash64, uuid_of};
 use tokio::time::timeout;
 
@@ -39,7 +38,7 @@ pub(super) const FIRST_EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// dead reader is evicted by the next reader with the same ID, not by this timeout.
 const NET_WRITE_TIMEOUT_S: u32 = 24 * 3600;
 /// Error code when the server ends a dump. The message gives the reason.
-pub const SERVER_ENDED_DUMP: u16 = 1236;
+pub(crate) const SERVER_ENDED_DUMP: u16 = 1236;
 
 /// The replica identity that the reader presents to the server, and the position at which it starts.
 #[derive(Clone, Debug)]
@@ -66,12 +65,12 @@ impl ReaderOptions {
     }
 
     /// Returns the `TransactionMarks` for the dump that `open_dump` requests.
-    pub fn marks(&self, flavor: Flavor) -> TransactionMarks {
+    pub(crate) fn marks(&self, flavor: Flavor) -> TransactionMarks {
         TransactionMarks::new(flavor.form_of(&self.from), self.from.clone())
     }
 }
 
-pub struct DumpConnection {
+pub(crate) struct DumpConnection {
     packets: PacketSocket,
     feed: DumpFeed,
 }
@@ -85,7 +84,7 @@ impl std::fmt::Debug for DumpConnection {
 }
 
 impl DumpConnection {
-    pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
+    pub(crate) async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let terms = ClientOptions {
             capabilities: CapabilityFlags::CLIENT_PROTOCOL_41
                 | CapabilityFlags::CLIENT_SECURE_CONNECTION
@@ -103,13 +102,13 @@ impl DumpConnection {
         })
     }
 
-    pub async fn execute(&mut self, sql: &str) -> Result<(), Error> {
+    pub(crate) async fn execute(&mut self, sql: &str) -> Result<(), Error> {
         self.packets.command(&[&[QUERY], sql.as_bytes()].concat()).await?;
         self.ok("a statement").await
     }
 
     /// Requests the binary log from `start` on, as the replica `server_id`. The server's response arrives through `next`.
-    pub async fn dump(&mut self, flavor: Flavor, server_id: u32, start: &DumpStart) -> Result<(), Error> {
+    pub(crate) async fn dump(&mut self, flavor: Flavor, server_id: u32, start: &DumpStart) -> Result<(), Error> {
         self.execute(flavor.dump_preamble()).await?;
         let request = BinlogRequest::new(server_id);
         let request = match start {
@@ -133,7 +132,7 @@ impl DumpConnection {
     }
 
     /// The next event. Cancel-safe: a dropped call loses nothing.
-    pub async fn next(&mut self) -> Result<FeedItem, Error> {
+    pub(crate) async fn next(&mut self) -> Result<FeedItem, Error> {
         loop {
             if let Some(item) = self.step(None)? {
                 return Ok(item);
@@ -143,7 +142,7 @@ impl DumpConnection {
     }
 
     /// Returns the next event that has been received, and appends the bytes that were consumed to `copy`.
-    pub fn step(&mut self, copy: Option<&mut Vec<u8>>) -> Result<Option<FeedItem>, Error> {
+    pub(crate) fn step(&mut self, copy: Option<&mut Vec<u8>>) -> Result<Option<FeedItem>, Error> {
         // The driver's parser panics on some damaged events; that must not end the task.
         let step = catch_unwind(AssertUnwindSafe(|| self.feed.step_copying(copy)));
         let step = step.map_err(|_panic| self.packets.lost("the driver could not read an event"))?;
@@ -151,7 +150,7 @@ impl DumpConnection {
     }
 
     /// Waits for more bytes. Cancel-safe.
-    pub async fn fill(&mut self) -> Result<(), Error> {
+    pub(crate) async fn fill(&mut self) -> Result<(), Error> {
         let buffer = self.feed.buffer();
         buffer.reserve(READ_BYTES);
         if self.packets.read_into(buffer).await? == 0 {
@@ -160,12 +159,12 @@ impl DumpConnection {
         Ok(())
     }
 
-    pub fn is_between_events(&self) -> bool {
+    pub(crate) fn is_between_events(&self) -> bool {
         self.feed.is_between_events()
     }
 
     /// Closes the connection, ignoring errors.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.packets.close().await;
     }
 
@@ -178,7 +177,7 @@ impl DumpConnection {
 }
 
 /// Connects, and asks for everything that is not in `options.from`.
-pub async fn open_dump(database: &DatabaseSpec, flavor: Flavor, options: &ReaderOptions) -> Result<DumpConnection, Error> {
+pub(crate) async fn open_dump(database: &DatabaseSpec, flavor: Flavor, options: &ReaderOptions) -> Result<DumpConnection, Error> {
     let mut start = DumpStart::of(&options.from, flavor.form_of(&options.from));
     if matches!(start, DumpStart::Domains(_)) {
         let mut session = session::connect(database).await?;
@@ -194,7 +193,7 @@ pub async fn open_dump(database: &DatabaseSpec, flavor: Flavor, options: &Reader
 }
 
 /// Like `open_dump`, but with an explicit start.
-pub async fn open_dump_at(
+pub(crate) async fn open_dump_at(
     database: &DatabaseSpec,
     flavor: Flavor,
     options: &ReaderOptions,
@@ -218,7 +217,7 @@ pub async fn open_dump_at(
 
 /// Classifies the error that ended a dump. A reader that was evicted by another with the same ID retries
 /// (docs/algorithms/shared-reader.md#identity); any other cause needs an operator.
-pub fn explain(error: Error) -> Error {
+pub(crate) fn explain(error: Error) -> Error {
     match error {
         Error::Server {
             address,

@@ -29,7 +29,7 @@ const HEAD_BYTES: usize = 1 + BinlogEventHeader::LEN;
 
 /// What the server sent instead of an event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FeedError {
+pub(crate) enum FeedError {
     #[error("error {code}")]
     Server { code: u16, message: String },
     #[error(transparent)]
@@ -37,7 +37,7 @@ pub enum FeedError {
 }
 
 #[derive(Debug)]
-pub enum FeedItem {
+pub(crate) enum FeedItem {
     Event(Event),
     /// An event inside a compressed transaction that ends at this file offset. The last event is delivered only after the
     /// transaction's checksum is verified.
@@ -45,7 +45,7 @@ pub enum FeedItem {
     End,
 }
 
-pub struct DumpFeed {
+pub(crate) struct DumpFeed {
     raw: BytesMut,
     /// Payload of the packets taken from `raw`, without their headers: one event, or part of one.
     content: BytesMut,
@@ -60,7 +60,7 @@ pub struct DumpFeed {
 }
 
 impl DumpFeed {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             raw: BytesMut::new(),
             content: BytesMut::new(),
@@ -73,22 +73,22 @@ impl DumpFeed {
     }
 
     /// Returns the buffer that receives bytes from the socket.
-    pub fn buffer(&mut self) -> &mut BytesMut {
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.raw
     }
 
     /// Whether no part of the next event has been consumed.
-    pub fn is_between_events(&self) -> bool {
+    pub(crate) fn is_between_events(&self) -> bool {
         self.content.is_empty() && self.packet_left == 0 && self.payload.is_none() && !self.is_whole
     }
 
     /// The next event. `None` if more bytes are needed.
-    pub fn step(&mut self) -> Result<Option<FeedItem>, FeedError> {
+    pub(crate) fn step(&mut self) -> Result<Option<FeedItem>, FeedError> {
         self.step_copying(None)
     }
 
     /// Like `step`, but appends the consumed bytes to `copy`. No bytes after the returned event are consumed.
-    pub fn step_copying(&mut self, mut copy: Option<&mut Vec<u8>>) -> Result<Option<FeedItem>, FeedError> {
+    pub(crate) fn step_copying(&mut self, mut copy: Option<&mut Vec<u8>>) -> Result<Option<FeedItem>, FeedError> {
         loop {
             self.unpack(copy.as_deref_mut());
             if self.payload.is_some() {
@@ -211,7 +211,7 @@ impl DumpFeed {
 }
 
 /// Parses an error packet, with or without an SQLSTATE before the message.
-pub fn server_error(packet: &[u8]) -> FeedError {
+pub(crate) fn server_error(packet: &[u8]) -> FeedError {
     let Some((&[_, low, high], text)) = packet.split_first_chunk() else {
         return CorruptEvent("an error packet without an error number").into();
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::uuid_of;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -34,14 +34,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Gives each open dump a replica identity of its own. A server ends a dump when another one presents the same identity. The
 /// identities are reused in a fixed order, so that new dumps evict abandoned ones.
 #[derive(Clone, Debug)]
-pub struct DumpIdentities {
+pub(crate) struct DumpIdentities {
     first: ReaderOptions,
     slots: Arc<Mutex<Vec<Weak<()>>>>,
 }
 
 impl DumpIdentities {
     /// The first dump uses the identity of `first`, and all dumps use its heartbeat interval.
-    pub fn new(first: ReaderOptions) -> Self {
+    pub(crate) fn new(first: ReaderOptions) -> Self {
         let slots = Arc::default();
         Self { first, slots }
     }
@@ -69,7 +69,7 @@ impl DumpIdentities {
 }
 
 #[derive(Debug)]
-pub struct Dumps {
+pub(crate) struct Dumps {
     database: DatabaseSpec,
     flavor: Flavor,
     ids: DumpIdentities,
@@ -91,7 +91,7 @@ struct DumpState {
 }
 
 impl Dumps {
-    pub fn new(database: DatabaseSpec, flavor: Flavor, ids: DumpIdentities) -> Arc<Self> {
+    pub(crate) fn new(database: DatabaseSpec, flavor: Flavor, ids: DumpIdentities) -> Arc<Self> {
         Arc::new(Self {
             database,
             flavor,
@@ -100,17 +100,17 @@ impl Dumps {
         })
     }
 
-    pub fn database(&self) -> &DatabaseSpec {
+    pub(crate) fn database(&self) -> &DatabaseSpec {
         &self.database
     }
 
     /// Returns a framer for the transactions that are not in `received`.
-    pub fn framer(&self, received: TransactionSet) -> Framer {
+    pub(crate) fn framer(&self, received: TransactionSet) -> Framer {
         Framer::new(address(&self.database), self.flavor.form_of(&received), received)
     }
 
     /// Logs in, and requests every transaction that is not in `from`. The server's response arrives through the queue.
-    pub async fn subscribe(self: &Arc<Self>, from: TransactionSet, interest: Interest) -> Result<DeliveryReceiver, Error> {
+    pub(crate) async fn subscribe(self: &Arc<Self>, from: TransactionSet, interest: Interest) -> Result<DeliveryReceiver, Error> {
         let (options, reservation) = self.ids.reserve(from);
         let mut connection = open_dump(&self.database, self.flavor, &options).await?;
         let wake = Arc::new(Notify::new());
@@ -134,7 +134,7 @@ impl Dumps {
     }
 
     /// Tells all subscribers how far their dumps have read.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let now = Instant::now();
         for dump in self.dumps_except(None) {
             let router = &mut dump.state.lock().router;

@@ -17,54 +17,54 @@ use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::query_session;
 
 /// Maximum size of an event, compressed or not. It is the upper bound of `max_allowed_packet`.
-pub const EVENT_BYTES_MAX: usize = 1 << 30;
+pub(crate) const EVENT_BYTES_MAX: usize = 1 << 30;
 
 /// Type numbers of binlog events (mysql: `libs/mysql/binlog/event/binlog_event.h`).
 pub mod kind {
-    pub const QUERY: u8 = 2;
-    pub const STOP: u8 = 3;
-    pub const ROTATE: u8 = 4;
-    pub const INTVAR: u8 = 5;
-    pub const RAND: u8 = 13;
-    pub const USER_VAR: u8 = 14;
-    pub const FORMAT_DESCRIPTION: u8 = 15;
-    pub const XID: u8 = 16;
-    pub const BEGIN_LOAD_QUERY: u8 = 17;
-    pub const EXECUTE_LOAD_QUERY: u8 = 18;
-    pub const TABLE_MAP: u8 = 19;
-    pub const WRITE_ROWS_V1: u8 = 23;
-    pub const UPDATE_ROWS_V1: u8 = 24;
-    pub const DELETE_ROWS_V1: u8 = 25;
-    pub const INCIDENT: u8 = 26;
-    pub const HEARTBEAT: u8 = 27;
-    pub const IGNORABLE: u8 = 28;
-    pub const ROWS_QUERY: u8 = 29;
-    pub const WRITE_ROWS: u8 = 30;
-    pub const UPDATE_ROWS: u8 = 31;
-    pub const DELETE_ROWS: u8 = 32;
-    pub const GTID: u8 = 33;
-    pub const ANONYMOUS_GTID: u8 = 34;
-    pub const PREVIOUS_GTIDS: u8 = 35;
-    pub const TRANSACTION_CONTEXT: u8 = 36;
-    pub const VIEW_CHANGE: u8 = 37;
-    pub const XA_PREPARE: u8 = 38;
-    pub const PARTIAL_UPDATE_ROWS: u8 = 39;
-    pub const TRANSACTION_PAYLOAD: u8 = 40;
-    pub const HEARTBEAT_V2: u8 = 41;
-    pub const TAGGED_GTID: u8 = 42;
+    pub(crate) const QUERY: u8 = 2;
+    pub(crate) const STOP: u8 = 3;
+    pub(crate) const ROTATE: u8 = 4;
+    pub(crate) const INTVAR: u8 = 5;
+    pub(crate) const RAND: u8 = 13;
+    pub(crate) const USER_VAR: u8 = 14;
+    pub(crate) const FORMAT_DESCRIPTION: u8 = 15;
+    pub(crate) const XID: u8 = 16;
+    pub(crate) const BEGIN_LOAD_QUERY: u8 = 17;
+    pub(crate) const EXECUTE_LOAD_QUERY: u8 = 18;
+    pub(crate) const TABLE_MAP: u8 = 19;
+    pub(crate) const WRITE_ROWS_V1: u8 = 23;
+    pub(crate) const UPDATE_ROWS_V1: u8 = 24;
+    pub(crate) const DELETE_ROWS_V1: u8 = 25;
+    pub(crate) const INCIDENT: u8 = 26;
+    pub(crate) const HEARTBEAT: u8 = 27;
+    pub(crate) const IGNORABLE: u8 = 28;
+    pub(crate) const ROWS_QUERY: u8 = 29;
+    pub(crate) const WRITE_ROWS: u8 = 30;
+    pub(crate) const UPDATE_ROWS: u8 = 31;
+    pub(crate) const DELETE_ROWS: u8 = 32;
+    pub(crate) const GTID: u8 = 33;
+    pub(crate) const ANONYMOUS_GTID: u8 = 34;
+    pub(crate) const PREVIOUS_GTIDS: u8 = 35;
+    pub(crate) const TRANSACTION_CONTEXT: u8 = 36;
+    pub(crate) const VIEW_CHANGE: u8 = 37;
+    pub(crate) const XA_PREPARE: u8 = 38;
+    pub(crate) const PARTIAL_UPDATE_ROWS: u8 = 39;
+    pub(crate) const TRANSACTION_PAYLOAD: u8 = 40;
+    pub(crate) const HEARTBEAT_V2: u8 = 41;
+    pub(crate) const TAGGED_GTID: u8 = 42;
     // Event types that only MariaDB has.
-    pub const ANNOTATE_ROWS: u8 = 160;
-    pub const BINLOG_CHECKPOINT: u8 = 161;
-    pub const MARIADB_GTID: u8 = 162;
-    pub const GTID_LIST: u8 = 163;
-    pub const START_ENCRYPTION: u8 = 164;
-    pub const QUERY_COMPRESSED: u8 = 165;
-    pub const WRITE_ROWS_COMPRESSED: u8 = 166;
-    pub const DELETE_ROWS_COMPRESSED: u8 = 168;
+    pub(crate) const ANNOTATE_ROWS: u8 = 160;
+    pub(crate) const BINLOG_CHECKPOINT: u8 = 161;
+    pub(crate) const MARIADB_GTID: u8 = 162;
+    pub(crate) const GTID_LIST: u8 = 163;
+    pub(crate) const START_ENCRYPTION: u8 = 164;
+    pub(crate) const QUERY_COMPRESSED: u8 = 165;
+    pub(crate) const WRITE_ROWS_COMPRESSED: u8 = 166;
+    pub(crate) const DELETE_ROWS_COMPRESSED: u8 = 168;
 }
 
 /// Header flag: a reader that does not know this event type may skip it.
-pub const FLAG_IGNORABLE: u16 = 0x80;
+pub(crate) const FLAG_IGNORABLE: u16 = 0x80;
 /// Header flag of a format description: the file is still open. The checksum is computed as if it were closed.
 const FLAG_IN_USE: u8 = 0x01;
 /// Offset of the flags in the header.
@@ -73,13 +73,13 @@ const CHECKSUM_BYTES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("damaged binlog event: {0}")]
-pub struct CorruptEvent(pub &'static str);
+pub(crate) struct CorruptEvent(pub &'static str);
 
 /// An undecoded event. Clones share its bytes.
 ///
 /// The event type of `mysql_common` needs several allocations, which are expensive when another thread frees them.
 #[derive(Clone, Debug)]
-pub struct Event {
+pub(crate) struct Event {
     header: BinlogEventHeader,
     /// The header, the body and the checksum.
     bytes: Arc<[u8]>,
@@ -91,7 +91,7 @@ impl Event {
     ///
     /// # Errors
     /// The length differs from that in the header, or the checksum algorithm is unknown.
-    pub fn read(bytes: &[u8], mut has_checksum: bool) -> Result<Self, CorruptEvent> {
+    pub(crate) fn read(bytes: &[u8], mut has_checksum: bool) -> Result<Self, CorruptEvent> {
         const WRONG: CorruptEvent = CorruptEvent("an event that does not match its declared length");
         let header: BinlogEventHeader = ParseBuf(bytes).parse(()).map_err(|_| WRONG)?;
         if header.event_type_raw() == kind::FORMAT_DESCRIPTION {
@@ -112,25 +112,25 @@ impl Event {
         })
     }
 
-    pub fn header(&self) -> BinlogEventHeader {
+    pub(crate) fn header(&self) -> BinlogEventHeader {
         self.header
     }
 
     /// Returns one of the numbers in [`kind`].
-    pub fn kind(&self) -> u8 {
+    pub(crate) fn kind(&self) -> u8 {
         self.header.event_type_raw()
     }
 
-    pub fn has_checksum(&self) -> bool {
+    pub(crate) fn has_checksum(&self) -> bool {
         self.has_checksum
     }
 
     /// Returns the bytes between the header and the checksum.
-    pub fn data(&self) -> &[u8] {
+    pub(crate) fn data(&self) -> &[u8] {
         &self.bytes[BinlogEventHeader::LEN..self.bytes.len() - if self.has_checksum { CHECKSUM_BYTES } else { 0 }]
     }
 
-    pub fn verify_checksum(&self) -> Result<(), CorruptEvent> {
+    pub(crate) fn verify_checksum(&self) -> Result<(), CorruptEvent> {
         let Some((covered, found)) = self.bytes.split_last_chunk().filter(|_| self.has_checksum) else {
             return Ok(());
         };
@@ -147,7 +147,7 @@ impl Event {
     }
 
     /// Parses a GTID event of MySQL, whether plain, tagged or anonymous. Returns `None` if it is damaged.
-    pub fn gtid(&self) -> Option<GtidEvent> {
+    pub(crate) fn gtid(&self) -> Option<GtidEvent> {
         // The parser requires a format description, but does not read it.
         static FORMAT: LazyLock<FormatDescriptionEvent<'static>> =
             LazyLock::new(|| FormatDescriptionEvent::new(BinlogVersion::Version4));
@@ -158,7 +158,7 @@ impl Event {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Query<'a> {
+pub(crate) struct Query<'a> {
     /// Default schema of the session.
     pub schema: Cow<'a, str>,
     /// Status variables: `query_session` reads them.
@@ -170,12 +170,12 @@ pub struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub fn read(body: &'a [u8]) -> Result<Self, CorruptEvent> {
+    pub(crate) fn read(body: &'a [u8]) -> Result<Self, CorruptEvent> {
         Self::read_with_offset(body, 0)
     }
 
     /// Reads the body of an EXECUTE_LOAD_QUERY event: LOAD DATA in statement format.
-    pub fn read_load(body: &'a [u8]) -> Result<Self, CorruptEvent> {
+    pub(crate) fn read_load(body: &'a [u8]) -> Result<Self, CorruptEvent> {
         // Skip the file ID, the position of the file name in the text, and the duplicate handling mode.
         Self::read_with_offset(body, 13)
     }
@@ -201,20 +201,20 @@ impl<'a> Query<'a> {
     }
 
     /// The text for an error; see [`digest`].
-    pub fn digest(&self) -> Redactable {
+    pub(crate) fn digest(&self) -> Redactable {
         digest(self.text, query_session::read(self.status, &self.schema, 0).parse_mode())
     }
 }
 
 /// Returns a statement as an error shows it: at most 200 characters, and without values, which may belong to tables or columns
 /// that must not leave the site (P13).
-pub fn digest(statement: &[u8], mode: ParseMode) -> Redactable {
+pub(crate) fn digest(statement: &[u8], mode: ParseMode) -> Redactable {
     Redactable::sensitive(digest_text(statement, mode).chars().take(200).collect::<String>())
 }
 
 /// The statements that begin or end a transaction, in the form in which the server logs them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
+pub(crate) enum Verb {
     Begin,
     Commit,
     Rollback,
@@ -225,7 +225,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    pub fn of(statement: &[u8]) -> Self {
+    pub(crate) fn of(statement: &[u8]) -> Self {
         let starts = |word: &str| {
             statement
                 .get(..word.len())
@@ -244,12 +244,12 @@ impl Verb {
 }
 
 /// Whether a statement is the `CREATE TABLE` that MySQL 8.0.21 and later log before the rows of `CREATE TABLE … SELECT`.
-pub fn is_followed_by_rows(statement: &[u8]) -> bool {
+pub(crate) fn is_followed_by_rows(statement: &[u8]) -> bool {
     statement.starts_with(b"CREATE TABLE ") && statement.ends_with(b" START TRANSACTION")
 }
 
 /// Position and file name of a Rotate event.
-pub fn rotation(body: &[u8]) -> Result<(u64, String), CorruptEvent> {
+pub(crate) fn rotation(body: &[u8]) -> Result<(u64, String), CorruptEvent> {
     let mut cursor = ByteCursor::new(body);
     let offset = cursor.uint(8).ok_or(CorruptEvent("rotate event"))?;
     Ok((offset as u64, String::from_utf8_lossy(cursor.rest()).into_owned()))
@@ -257,7 +257,7 @@ pub fn rotation(body: &[u8]) -> Result<(u64, String), CorruptEvent> {
 
 /// The fields that precede a compressed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PayloadFields {
+pub(crate) struct PayloadFields {
     pub bytes: usize,
     /// Size of the payload that follows the fields, in bytes.
     pub payload: u64,
@@ -268,7 +268,7 @@ pub struct PayloadFields {
 }
 
 /// Reads the fields at the start of `bytes`; `None` if more bytes are needed.
-pub fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, CorruptEvent> {
+pub(crate) fn payload_fields(bytes: &[u8]) -> Result<Option<PayloadFields>, CorruptEvent> {
     const END: usize = 0;
     const PAYLOAD_SIZE: usize = 1;
     const ALGORITHM: usize = 2;

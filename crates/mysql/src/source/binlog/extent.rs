@@ -1,8 +1,8 @@
 //! Which transactions a server has in its binlog, and for how long it keeps them.
 
 use peer_replication::job::database::DatabaseSpec;
+use peer_replication::stream::TransactionSet;
 use peer_replication::stream::retention::BinlogExtent;
-use peer_replication::stream::transaction_set::TransactionSet;
 
 use crate::error::Error;
 use crate::flavor::hosting::Hosting;
@@ -12,7 +12,7 @@ use crate::source::session;
 
 /// How long a server keeps a binary log file that is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retention {
+pub(crate) enum Retention {
     Seconds(u64),
     /// A file is kept until it is purged manually.
     Unlimited,
@@ -40,7 +40,7 @@ pub async fn read(database: &DatabaseSpec, position: &TransactionSet) -> Result<
 }
 
 /// Like `read`, but on an existing session and without `expire_ms`.
-pub async fn query(session: &mut Session, position: &TransactionSet) -> Result<BinlogExtent, Error> {
+pub(crate) async fn query(session: &mut Session, position: &TransactionSet) -> Result<BinlogExtent, Error> {
     let form = session.flavor().form_of(position);
     Ok(BinlogExtent {
         server_uuid: session.server_uuid().to_owned(),
@@ -51,7 +51,7 @@ pub async fn query(session: &mut Session, position: &TransactionSet) -> Result<B
 }
 
 /// Reads the retention from the server's variables, or from the managed service that `Session::detect_hosting` detected.
-pub async fn retention(session: &mut Session) -> Result<Retention, Error> {
+pub(crate) async fn retention(session: &mut Session) -> Result<Retention, Error> {
     let hosting = session.flavor().hosting();
     if hosting.has_rds_procedures() {
         return rds_retention(session).await;

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
+use peer_replication::stream::{BinlogPosition, PositionForm, TransactionId, TransactionSet};
 
 use crate::error::Error;
 use crate::source::binlog::dump_feed::FeedItem;
@@ -17,7 +16,7 @@ use crate::source::binlog::xid::XaStatement;
 
 /// A verified piece of the binary log.
 #[derive(Clone, Debug)]
-pub enum LogEntry {
+pub(crate) enum LogEntry {
     Begin(Arc<TransactionHead>),
     /// An event, and the file offset at which it ends. An event in a compressed transaction ends with that transaction.
     Event(Event, u64),
@@ -31,7 +30,7 @@ pub enum LogEntry {
 
 /// Consecutive transactions of one server, or bytes of the log that belong to no transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EmptyRange {
+pub(crate) struct EmptyRange {
     /// The last transaction. Its padding covers the earlier ones.
     pub last: TransactionId,
     /// The commit time of `last`, in microseconds since 1970.
@@ -47,7 +46,7 @@ struct OpenTransaction {
 }
 
 #[derive(Debug, Default)]
-pub struct Framer {
+pub(crate) struct Framer {
     /// `host:port` of the source, for errors.
     address: String,
     marks: TransactionMarks,
@@ -58,7 +57,7 @@ pub struct Framer {
 
 impl Framer {
     /// Creates the state for a dump of all transactions that are not in `received`.
-    pub fn new(address: String, form: PositionForm, received: TransactionSet) -> Self {
+    pub(crate) fn new(address: String, form: PositionForm, received: TransactionSet) -> Self {
         Self {
             address,
             marks: TransactionMarks::new(form, received.clone()),
@@ -69,17 +68,17 @@ impl Framer {
     }
 
     /// Returns the transactions that the dump started with or has completed since.
-    pub fn received(&self) -> &TransactionSet {
+    pub(crate) fn received(&self) -> &TransactionSet {
         &self.received
     }
 
     /// Returns the end of the last event.
-    pub fn position(&self) -> &BinlogPosition {
+    pub(crate) fn position(&self) -> &BinlogPosition {
         self.marks.position()
     }
 
     /// Whether both dumps are between transactions, and will deliver the same entries from now on.
-    pub fn is_level_with(&self, other: &Self) -> bool {
+    pub(crate) fn is_level_with(&self, other: &Self) -> bool {
         self.open.is_none()
             && other.open.is_none()
             && !self.position().file.is_empty()
@@ -88,7 +87,7 @@ impl Framer {
     }
 
     /// Returns the transaction that the last entry has ended, and its commit time in microseconds.
-    pub fn take_ended(&mut self) -> Option<(TransactionId, u64)> {
+    pub(crate) fn take_ended(&mut self) -> Option<(TransactionId, u64)> {
         self.ended.take()
     }
 
@@ -96,7 +95,7 @@ impl Framer {
     ///
     /// # Errors
     /// The event is damaged, or the dump has ended.
-    pub fn push(&mut self, item: FeedItem) -> Result<Option<LogEntry>, Error> {
+    pub(crate) fn push(&mut self, item: FeedItem) -> Result<Option<LogEntry>, Error> {
         let framed = match item {
             FeedItem::Event(event) => self.frame(event),
             FeedItem::Inner(event, end) => self.frame_inner(event, end),

@@ -1,8 +1,8 @@
 //! Entry point for the fuzz targets: decodes binlog bytes into changes.
 
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::{SchemaId, TableSchema};
+use peer_replication::stream::ReaderEvent;
+use peer_schema::row::Row;
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::source::binlog::dump_feed::FeedItem;
 use crate::source::binlog::event::Event;

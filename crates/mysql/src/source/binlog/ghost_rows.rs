@@ -7,22 +7,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_replication::stream::catalog::{Catalog, CatalogChange};
-use peer_replication::stream::schema_change::{Ddl, DdlStep};
-use peer_schema::row::change::Change;
+use peer_replication::stream::{Catalog, CatalogChange, Ddl, DdlStep};
+use peer_schema::row::Change;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::SchemaId;
+use peer_schema::table::SchemaId;
 
 /// The placeholder ID shared by all ghost tables. It is never assigned to a replicated table.
-pub const GHOST: SchemaId = SchemaId(u32::MAX - 1);
+pub(crate) const GHOST: SchemaId = SchemaId(u32::MAX - 1);
 
 /// Row counts of ghost tables. Clones share the counts, because each schema change starts a new reader.
 #[derive(Clone, Debug, Default)]
-pub struct GhostRows(Arc<Mutex<HashMap<TableName, i64>>>);
+pub(crate) struct GhostRows(Arc<Mutex<HashMap<TableName, i64>>>);
 
 impl GhostRows {
     /// Starts counting rows if `ddl` creates a ghost table. If `ddl` swaps a ghost table in, returns that table's row count.
-    pub fn follow(&self, ddl: &Ddl, catalog: &Catalog) -> Option<u64> {
+    pub(crate) fn follow(&self, ddl: &Ddl, catalog: &Catalog) -> Option<u64> {
         let mut counts = self.0.lock();
         counts.retain(|ghost, _| catalog.ghost(ghost).is_some());
         match ddl.steps.last()? {
@@ -35,7 +34,7 @@ impl GhostRows {
         }
     }
 
-    pub fn add(&self, ghost: &TableName, changes: &[Change]) {
+    pub(crate) fn add(&self, ghost: &TableName, changes: &[Change]) {
         let growth = |change: &Change| {
             let (before, after) = change.images();
             i64::from(after.is_some()) - i64::from(before.is_some())
@@ -46,7 +45,7 @@ impl GhostRows {
     }
 
     /// Stops counting for a ghost table whose rows cannot be decoded.
-    pub fn forget(&self, ghost: &TableName) {
+    pub(crate) fn forget(&self, ghost: &TableName) {
         self.0.lock().remove(ghost);
     }
 }

@@ -1,7 +1,7 @@
 //! Queries a server for its executed transactions and its current time (docs/algorithms/lag.md).
 
-use peer_flow::source::channels::SourceHeartbeat;
-use peer_replication::stream::transaction_set::PositionForm;
+use peer_flow::source::SourceHeartbeat;
+use peer_replication::stream::PositionForm;
 
 use crate::error::Error;
 use crate::session::Session;

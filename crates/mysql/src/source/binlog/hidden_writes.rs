@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use peer_replication::ddl::row_statement::analyse;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::{Escapes, SqlToken, characters, tokens};
@@ -28,7 +28,7 @@ const NAMES_MAX: usize = 100_000;
 
 /// Why a statement may have written to a table of the job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WriteRisk {
+pub(crate) enum WriteRisk {
     /// The statement writes to a replicated table, may call a stored function, or cannot be parsed.
     Text,
     /// This replicated table has a cascading foreign key whose parent table is outside the job.
@@ -42,7 +42,7 @@ pub enum WriteRisk {
 
 impl WriteRisk {
     /// Returns the fix to suggest to the operator.
-    pub fn fix(&self) -> String {
+    pub(crate) fn fix(&self) -> String {
         let reason = match self {
             Self::Text => String::new(),
             Self::Cascade(table) => format!("a foreign key may have cascaded to {table}; "),
@@ -63,13 +63,13 @@ impl WriteRisk {
 
 /// Tables outside the job that a statement accessed. Each must be a base table, and the written ones must have no triggers.
 #[derive(Clone, Debug, Default)]
-pub struct OtherTables {
+pub(crate) struct OtherTables {
     written: BTreeSet<TableName>,
     read: BTreeSet<TableName>,
 }
 
 /// Returns the tables that remain to be checked on the source; `None` if the statement can be skipped without a check.
-pub fn classify(statement: &Statement<'_>, scope: &Scope) -> Result<Option<OtherTables>, WriteRisk> {
+pub(crate) fn classify(statement: &Statement<'_>, scope: &Scope) -> Result<Option<OtherTables>, WriteRisk> {
     let reading = statement.parse_mode();
     let text = scope.executed(statement.text(), reading);
     let exact = characters(&text, reading.client_collation);
@@ -125,7 +125,7 @@ fn child_of_other_table(scope: &Scope) -> Option<TableName> {
 
 /// Cached results of checks on the source, so that a backlog of such statements needs only one check and one scan.
 #[derive(Debug, Default)]
-pub struct HiddenWrites {
+pub(crate) struct HiddenWrites {
     /// Tables known to have no view or trigger that hides a write, for all statements up to `cleared_until`.
     cleared: OtherTables,
     cleared_until: BinlogPosition,
@@ -139,7 +139,7 @@ type BinlogKey = (String, u64);
 
 impl HiddenWrites {
     /// Checks the tables of the statement that ends at `position` on the server `server_uuid`. Cancel-safe.
-    pub async fn check(
+    pub(crate) async fn check(
         &mut self,
         database: &DatabaseSpec,
         server_uuid: &str,

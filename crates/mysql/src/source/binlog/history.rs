@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::error_code::ErrorCode;
-use peer_replication::diagnostic::fault::Fault;
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::stream::fingerprint::Fingerprint;
-use peer_replication::stream::position::{DumpStart, FIRST_EVENT};
 use peer_replication::stream::retention::BinlogExtent;
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
+use peer_replication::stream::{DumpStart, FIRST_EVENT, Fingerprint, TransactionId, TransactionSet};
 use peer_replication::text::wall_time::rfc3339;
 use tokio::time::timeout;
 
@@ -24,7 +21,7 @@ use crate::source::binlog::marks::{Mark, TransactionMarks};
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server whose history is checked, with the replica identity used to read its binary log.
-pub struct LoggedHistory<'a> {
+pub(crate) struct LoggedHistory<'a> {
     pub database: &'a DatabaseSpec,
     pub flavor: Flavor,
     pub reader: ReaderOptions,
@@ -40,7 +37,7 @@ struct LoggedTransaction {
 
 impl LoggedHistory<'_> {
     /// Returns the fingerprint of a job that begins after `start`. Purged transactions are not part of it.
-    pub async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
+    pub(crate) async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
         let mut fingerprint = Fingerprint::default();
         let logged = start.subtract(&self.extent.purged);
         let mut last: Vec<_> = logged
@@ -64,7 +61,7 @@ impl LoggedHistory<'_> {
     ///
     /// # Errors
     /// [`ErrorCode::HistoryChanged`] if one of them differs.
-    pub async fn verify(&self, fingerprint: &Fingerprint) -> Result<(), Error> {
+    pub(crate) async fn verify(&self, fingerprint: &Fingerprint) -> Result<(), Error> {
         for (gtid, applied_us) in fingerprint.iter() {
             if !self.is_logged(gtid) {
                 continue;
@@ -96,7 +93,7 @@ impl LoggedHistory<'_> {
 
     /// Fails if the last applied transaction is no longer in the log, unless the server has been running since its commit without
     /// a `RESET` statement. A server that was reset or restored could have reached the same position with other transactions.
-    pub async fn require_continuity(&self, session: &mut Session, fingerprint: &Fingerprint) -> Result<(), Error> {
+    pub(crate) async fn require_continuity(&self, session: &mut Session, fingerprint: &Fingerprint) -> Result<(), Error> {
         let Some((gtid, commit_us)) = fingerprint.iter().last().filter(|(gtid, _)| !self.is_logged(gtid)) else {
             return Ok(());
         };
@@ -178,7 +175,7 @@ impl LoggedHistory<'_> {
 
 /// Returns the error for a source whose history differs from what the job has applied. `evidence` describes the difference that
 /// was found.
-pub fn changed(address: &str, evidence: &str) -> Error {
+pub(crate) fn changed(address: &str, evidence: &str) -> Error {
     unproven(address, format!("the source was restored, reset or replaced: {evidence}"))
 }
 

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, FromRowError};
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::position::FIRST_EVENT;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
+use peer_replication::stream::{BinlogPosition, FIRST_EVENT, PositionForm, TransactionId, TransactionSet, is_at_or_after};
 use peer_schema::quote;
 use tokio::time::{Instant, sleep};
 
@@ -27,10 +25,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval during that wait. The server shows the events once they are on disk.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Error code that SHOW BINLOG EVENTS returns if an event exceeds the server's `max_allowed_packet` or the file has been purged.
-pub const EVENTS_NOT_SHOWN: u16 = 1220;
+pub(crate) const EVENTS_NOT_SHOWN: u16 = 1220;
 
 /// One row of SHOW BINLOG EVENTS.
-pub struct LoggedEvent {
+pub(crate) struct LoggedEvent {
     pub offset: u64,
     pub kind: String,
     /// The `Info` column. It shows a statement in the character set in which the client sent it.
@@ -39,25 +37,25 @@ pub struct LoggedEvent {
 
 impl LoggedEvent {
     /// The server's description of the event. It is empty for the statement that a row event is annotated with.
-    pub fn info(&self) -> Cow<'_, str> {
+    pub(crate) fn info(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.info)
     }
 
     /// Returns the text of a query event, to which the server prefixes the default schema: ``use `shop`; ALTER …``.
-    pub fn statement(&self) -> Option<&[u8]> {
+    pub(crate) fn statement(&self) -> Option<&[u8]> {
         self.kind.starts_with("Query").then_some(&self.info)
     }
 
-    pub fn begins_transaction(&self) -> bool {
+    pub(crate) fn begins_transaction(&self) -> bool {
         self.kind == "Anonymous_Gtid" || self.kind.starts_with("Gtid") && self.kind != "Gtid_list"
     }
 
-    pub fn ends_file(&self) -> bool {
+    pub(crate) fn ends_file(&self) -> bool {
         matches!(self.kind.as_str(), "Rotate" | "Stop")
     }
 
     /// Whether the event is outside of any transaction.
-    pub fn is_file_level(&self) -> bool {
+    pub(crate) fn is_file_level(&self) -> bool {
         self.ends_file()
             || matches!(
                 self.kind.as_str(),
@@ -67,7 +65,7 @@ impl LoggedEvent {
 
     /// Returns the ID of the transaction that starts with this event in `file`. Returns `None` if the event does not start a
     /// transaction, or if the transaction has no ID in the position form `form`.
-    pub fn transaction(&self, file: &str, form: PositionForm) -> Option<TransactionId> {
+    pub(crate) fn transaction(&self, file: &str, form: PositionForm) -> Option<TransactionId> {
         let info = self.info();
         let text = match form {
             _ if !self.begins_transaction() => None,
@@ -79,14 +77,14 @@ impl LoggedEvent {
     }
 
     /// Returns the transactions of all earlier files, if this is the event that lists them.
-    pub fn previous_transactions(&self) -> Option<TransactionSet> {
+    pub(crate) fn previous_transactions(&self) -> Option<TransactionSet> {
         let is_list = matches!(self.kind.as_str(), "Previous_gtids" | "Gtid_list");
         is_list.then(|| TransactionSet::parse(self.info().trim_matches(['[', ']'])).ok())?
     }
 }
 
 /// A cursor that advances with each page.
-pub struct EventListing {
+pub(crate) struct EventListing {
     next: BinlogPosition,
     is_at_end: bool,
 }
@@ -98,26 +96,26 @@ impl From<BinlogPosition> for EventListing {
 }
 
 impl EventListing {
-    pub fn for_file(file: &str) -> Self {
+    pub(crate) fn for_file(file: &str) -> Self {
         Self::from(BinlogPosition::new(file, FIRST_EVENT))
     }
 
     /// Where the next page begins.
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.next.offset
     }
 
     /// Whether the last page reached the present end of the file.
-    pub fn is_at_end(&self) -> bool {
+    pub(crate) fn is_at_end(&self) -> bool {
         self.is_at_end
     }
 
     /// The file from which the last page was read.
-    pub fn file(&self) -> &str {
+    pub(crate) fn file(&self) -> &str {
         &self.next.file
     }
 
-    pub fn has_reached(&self, position: &BinlogPosition) -> bool {
+    pub(crate) fn has_reached(&self, position: &BinlogPosition) -> bool {
         is_at_or_after(&self.next, position)
     }
 
@@ -126,7 +124,7 @@ impl EventListing {
     ///
     /// # Errors
     /// The connection failed, or the server did not show the events before `end` in time.
-    pub async fn next_page_towards(
+    pub(crate) async fn next_page_towards(
         &mut self,
         session: &mut Session,
         end: &BinlogPosition,
@@ -169,7 +167,7 @@ impl EventListing {
     }
 
     /// Returns the next events of the current file.
-    pub async fn next_page(&mut self, session: &mut Session) -> Result<Vec<LoggedEvent>, Error> {
+    pub(crate) async fn next_page(&mut self, session: &mut Session) -> Result<Vec<LoggedEvent>, Error> {
         let start = self.next.offset;
         let events = self.read_page(session).await?;
         if self.next.offset == start && !self.is_at_end {
@@ -233,13 +231,13 @@ impl EventListing {
 
 /// Reconstructs an event's full end offset from the 32 bits that the server shows. `near` is an offset within 2 GiB of the real
 /// end offset.
-pub fn full_offset(near: u64, end: u64) -> u64 {
+pub(crate) fn full_offset(near: u64, end: u64) -> u64 {
     let end = (near & !u64::from(u32::MAX)) | (end & u64::from(u32::MAX));
     if end + (1 << 31) < near { end + (1 << 32) } else { end }
 }
 
 /// The names and sizes of the binary log files, the oldest first.
-pub async fn files(session: &mut Session) -> Result<Vec<(String, u64)>, Error> {
+pub(crate) async fn files(session: &mut Session) -> Result<Vec<(String, u64)>, Error> {
     let rows = session.rows::<mysql_async::Row>("SHOW BINARY LOGS").await?;
     Ok(rows
         .iter()

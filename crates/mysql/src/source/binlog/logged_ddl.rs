@@ -1,7 +1,7 @@
 //! Lists the statements that may have changed a table's definition between two points in the source's binlog.
 
-use peer_replication::ddl::scope::{ReplicatedNames, TableImpact};
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
+use peer_replication::ddl::{ReplicatedNames, TableImpact};
+use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
@@ -14,14 +14,14 @@ const STATEMENTS_BYTES_MAX: usize = 64 << 20;
 
 /// A statement other than the start or end of a transaction.
 #[derive(Debug)]
-pub struct LoggedDdl {
+pub(crate) struct LoggedDdl {
     default_schema: String,
     text: Vec<u8>,
 }
 
 impl LoggedDdl {
     /// Whether the statement may have changed the definition of one of these tables.
-    pub fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
+    pub(crate) fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
         let touch = ReplicatedNames::new(tables).touched_by(&self.text, &self.default_schema);
         matches!(touch, TableImpact::Definition | TableImpact::Unclear)
     }
@@ -47,7 +47,7 @@ impl LoggedDdl {
 ///
 /// # Errors
 /// Same as `EventListing::next_page_towards`.
-pub async fn between(
+pub(crate) async fn between(
     session: &mut Session,
     start: &BinlogPosition,
     end: &BinlogPosition,

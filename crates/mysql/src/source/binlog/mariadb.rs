@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use flate2::read::ZlibDecoder;
-use peer_replication::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
+use peer_replication::stream::{SourceId, TransactionId, TransactionSet};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, Query, kind};

@@ -4,9 +4,7 @@
 //! a transaction on each kind of server.
 
 use mysql_common::binlog::events::GtidEvent;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::position::FIRST_EVENT;
-use peer_replication::stream::transaction_set::{PositionForm, SourceId, TransactionId, TransactionSet};
+use peer_replication::stream::{BinlogPosition, FIRST_EVENT, PositionForm, SourceId, TransactionId, TransactionSet};
 
 use crate::source::binlog::event::{CorruptEvent, Event, kind, rotation};
 use crate::source::binlog::listing::full_offset;
@@ -16,7 +14,7 @@ use crate::source::binlog::xid::Xid;
 const WRONG: CorruptEvent = CorruptEvent("gtid event");
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TransactionHead {
+pub(crate) struct TransactionHead {
     pub gtid: TransactionId,
     /// Commit time on the server that first executed the transaction. Only MySQL 8.0 and later log fractions of a second.
     pub commit_us: u64,
@@ -35,13 +33,13 @@ pub struct TransactionHead {
 
 impl TransactionHead {
     /// Compares the commit time too, because a server that was reset issues the same GTIDs again.
-    pub fn is_same_as(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         self.gtid == other.gtid && self.commit_us == other.commit_us
     }
 }
 
 #[derive(Debug)]
-pub enum Mark {
+pub(crate) enum Mark {
     /// The event begins a transaction.
     Begin(Box<TransactionHead>),
     /// The event belongs to a transaction that the reader has already received.
@@ -53,7 +51,7 @@ pub enum Mark {
 }
 
 #[derive(Debug)]
-pub struct TransactionMarks {
+pub(crate) struct TransactionMarks {
     form: PositionForm,
     /// All transactions that the reader started with or has received since. Not maintained for MySQL GTIDs, which the server
     /// filters itself.
@@ -77,7 +75,7 @@ impl Default for TransactionMarks {
 
 impl TransactionMarks {
     /// Creates the state for a dump of all transactions that are not in `received`.
-    pub fn new(form: PositionForm, received: TransactionSet) -> Self {
+    pub(crate) fn new(form: PositionForm, received: TransactionSet) -> Self {
         Self {
             form,
             seen: received,
@@ -90,12 +88,12 @@ impl TransactionMarks {
     }
 
     /// The end of the last event.
-    pub fn position(&self) -> &BinlogPosition {
+    pub(crate) fn position(&self) -> &BinlogPosition {
         &self.place
     }
 
     /// Takes the next event that is not inside a compressed transaction.
-    pub fn read(&mut self, event: &Event) -> Result<Mark, CorruptEvent> {
+    pub(crate) fn read(&mut self, event: &Event) -> Result<Mark, CorruptEvent> {
         let event_kind = event.kind();
         self.advance(event)?;
         let Some(mut head) = self.head(event)? else {
@@ -135,13 +133,13 @@ impl TransactionMarks {
     }
 
     /// Whether the current transaction was already received, so that the events in its compressed payload must be ignored.
-    pub fn is_duplicate(&self) -> bool {
+    pub(crate) fn is_duplicate(&self) -> bool {
         self.is_in_known
     }
 
     /// Extends a file-position transaction ID so that it covers all bytes up to `offset`, where the transaction ends in the
     /// current file.
-    pub fn end(&mut self, gtid: &mut TransactionId, offset: u64) {
+    pub(crate) fn end(&mut self, gtid: &mut TransactionId, offset: u64) {
         if self.form == PositionForm::File {
             gtid.end_at(&BinlogPosition {
                 offset,
@@ -154,7 +152,7 @@ impl TransactionMarks {
     /// For file positions, returns a synthetic empty transaction and its time. This transaction covers the binlog bytes that
     /// belong to no real transaction, up to a heartbeat or the first event of a file. Without it, a job could never reach the end
     /// of a rotated log.
-    pub fn padding(&mut self, event: &Event) -> Option<(TransactionId, u64)> {
+    pub(crate) fn padding(&mut self, event: &Event) -> Option<(TransactionId, u64)> {
         let header = event.header();
         let (mut gtid, time_us) = match header.event_type_raw() {
             _ if self.form != PositionForm::File => return None,

@@ -2,7 +2,7 @@
 //!
 //! `benches/hot_path` uses it to measure the cost per row. There is no connection, so other character sets cannot be converted.
 
-use peer_replication::stream::reader_event::ReaderEvent;
+use peer_replication::stream::ReaderEvent;
 
 use crate::error::Error;
 use crate::source::binlog::assembler::{Assembled, Assembler};

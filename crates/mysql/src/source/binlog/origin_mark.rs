@@ -6,13 +6,11 @@
 use std::sync::{Arc, LazyLock};
 
 use peer_replication::ids::JobName;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{Origin, TransactionSet};
 use peer_schema::quote;
-use peer_schema::row::change::Change;
-use peer_schema::row::layout::Row;
+use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -20,13 +18,13 @@ use crate::source::binlog::positions::parse_set;
 use crate::source::binlog::scope::ScopeTable;
 
 /// The placeholder ID shared by all progress tables. It is never assigned to a replicated table.
-pub const PROGRESS: SchemaId = SchemaId(u32::MAX);
-pub const TABLE_NAME: &[u8] = b"progress";
+pub(crate) const PROGRESS: SchemaId = SchemaId(u32::MAX);
+pub(crate) const TABLE_NAME: &[u8] = b"progress";
 const GTID_SET_AT: usize = 5;
 const ORIGIN_AT: usize = 9;
 
 /// The table as `sink::ownership::meta` creates it.
-pub static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
+pub(crate) static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
     let int = |bytes| ColumnKind::Int { bytes, unsigned: true };
     let text = |bytes_max| ColumnKind::VarChar { bytes_max };
     let columns = [
@@ -50,12 +48,12 @@ pub static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
 });
 
 /// Returns the transaction origin recorded in these changes to a progress table, if any.
-pub fn origin_of(changes: &[Change]) -> Option<Origin> {
+pub(crate) fn origin_of(changes: &[Change]) -> Option<Origin> {
     Origin::parse(text_at(changes.last()?.images().1?, ORIGIN_AT)?)
 }
 
 /// Returns the transactions that `job` has applied according to these changes; `None` if they do not update its progress row.
-pub fn progress_of(job: &JobName, changes: &[Change]) -> Option<TransactionSet> {
+pub(crate) fn progress_of(job: &JobName, changes: &[Change]) -> Option<TransactionSet> {
     let (before, after) = changes.last()?.images();
     let after = after.filter(|_| before.and_then(|row| text_at(row, 0)) == Some(&job.0))?;
     TransactionSet::parse(text_at(after, GTID_SET_AT)?)
@@ -64,7 +62,11 @@ pub fn progress_of(job: &JobName, changes: &[Change]) -> Option<TransactionSet> 
 }
 
 /// Reads the transactions that `job` has applied from the progress table; `None` if the job has not started.
-pub async fn read_progress(session: &mut Session, meta_schema: &str, job: &JobName) -> Result<Option<TransactionSet>, Error> {
+pub(crate) async fn read_progress(
+    session: &mut Session,
+    meta_schema: &str,
+    job: &JobName,
+) -> Result<Option<TransactionSet>, Error> {
     const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
     let table = quote::qualified(meta_schema, "progress");
     let job = quote::text(&job.0);

@@ -5,9 +5,8 @@
 //! `Change::Partial`, which needs the row's key. If a change cannot be determined without the missing columns, the error names
 //! those columns.
 
-use peer_schema::row::change::Change;
 use peer_schema::row::image::{JSON_CHANGES, PartialRow, bitmap};
-use peer_schema::row::layout::{RowError, is_set};
+use peer_schema::row::{Change, RowError, is_set};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::{CorruptEvent, kind};
@@ -17,7 +16,7 @@ use crate::source::binlog::scope::{OmittedValue, ScopeTable};
 /// Option bit before an image: JSON values may be partial updates.
 const PARTIAL_JSON_UPDATES: usize = 1;
 
-pub fn changes(event_kind: u8, head: &RowsHead<'_>, table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
+pub(crate) fn changes(event_kind: u8, head: &RowsHead<'_>, table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let mut images = Images { rest: head.rows, table };
     let mut changes = Vec::new();
     while !images.rest.is_empty() {
@@ -200,9 +199,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::table_of;
-    use peer_schema::row::layout::Row;
-    use peer_schema::table::mapping::TableMap;
-    use peer_schema::table::schema::{ColumnKind, SchemaId};
+    use peer_schema::row::Row;
+    use peer_schema::table::{ColumnKind, SchemaId, TableMap};
 
     use super::*;
     use crate::source::binlog::rows_event;

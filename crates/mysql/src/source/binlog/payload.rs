@@ -18,7 +18,7 @@ const FIELDS_BYTES_MAX: usize = 64;
 const ZSTD: u64 = 0;
 const PLAIN: u64 = 255;
 
-pub struct Payload {
+pub(crate) struct Payload {
     end: u64,
     checksum: Option<crc32fast::Hasher>,
     /// Number of event bytes not yet consumed, excluding the checksum.
@@ -30,7 +30,7 @@ pub struct Payload {
 
 impl Payload {
     /// Starts decoding after the event's header.
-    pub fn begin(header: &[u8], has_checksum: bool) -> Result<Self, CorruptEvent> {
+    pub(crate) fn begin(header: &[u8], has_checksum: bool) -> Result<Self, CorruptEvent> {
         const WRONG: CorruptEvent = CorruptEvent("the header of a compressed transaction");
         let number = |at: usize| -> Result<u32, CorruptEvent> {
             let bytes = header.get(at..at + 4).ok_or(WRONG)?;
@@ -55,23 +55,23 @@ impl Payload {
     }
 
     /// Returns the offset in the binlog file at which the transaction ends.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
     /// Decompressed bytes that have not been delivered.
     #[cfg(test)]
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.inflater.as_ref().map_or(0, |inflater| inflater.plain.len())
     }
 
     /// Whether all events of the transaction have been returned.
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.is_over
     }
 
     /// Returns the next event of the transaction; `None` if more bytes are needed or no events are left.
-    pub fn step(&mut self, content: &mut BytesMut) -> Result<Option<Event>, CorruptEvent> {
+    pub(crate) fn step(&mut self, content: &mut BytesMut) -> Result<Option<Event>, CorruptEvent> {
         if self.inflater.is_none() && !self.open(content)? {
             return Ok(None);
         }

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::position::FIRST_EVENT;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionSet};
+use peer_replication::stream::{BinlogPosition, FIRST_EVENT, PositionForm, TransactionSet, is_at_or_after};
 use peer_schema::quote;
 use tokio::time::{Instant, sleep};
 
@@ -19,13 +17,13 @@ const WAITS_MAX: u32 = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The position of a source whose binary log is ignored.
-pub const END_OF_NO_LOG: BinlogPosition = BinlogPosition {
+pub(crate) const END_OF_NO_LOG: BinlogPosition = BinlogPosition {
     file: String::new(),
     offset: FIRST_EVENT,
 };
 
 /// Returns the position form that a new job uses on this server.
-pub async fn preferred_form(session: &mut Session) -> Result<PositionForm, Error> {
+pub(crate) async fn preferred_form(session: &mut Session) -> Result<PositionForm, Error> {
     if session.flavor().has_variable("gtid_mode")
         && session.first::<String>("SELECT @@GLOBAL.gtid_mode").await?.as_deref() != Some("ON")
     {
@@ -39,7 +37,7 @@ pub async fn preferred_form(session: &mut Session) -> Result<PositionForm, Error
 ///
 /// # Errors
 /// The server is of a kind that lacks this form, or the account may not see the binary log.
-pub async fn executed(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
+pub(crate) async fn executed(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
     if session.ignores_binlog() {
         return Ok(TransactionSet::default());
     }
@@ -69,7 +67,7 @@ pub async fn executed_in_every_form(session: &mut Session) -> Result<Transaction
 }
 
 /// Returns the transactions that have been purged from the binary log.
-pub async fn purged(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
+pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<TransactionSet, Error> {
     if session.ignores_binlog() {
         return Ok(TransactionSet::default());
     }
@@ -86,7 +84,7 @@ pub async fn purged(session: &mut Session, form: PositionForm) -> Result<Transac
 }
 
 /// Returns the position in file form for a binlog file and offset.
-pub fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSet, Error> {
+pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSet, Error> {
     TransactionSet::before(place).map_err(|error| Error::Unsuitable {
         object: format!("binary log of {}", session.address()),
         found: format!("the file name `{}`", error.found).into(),
@@ -99,7 +97,7 @@ pub fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSe
 ///
 /// # Errors
 /// The text is not a valid set.
-pub fn parse_set(session: &Session, text: &str) -> Result<TransactionSet, Error> {
+pub(crate) fn parse_set(session: &Session, text: &str) -> Result<TransactionSet, Error> {
     TransactionSet::parse(text).map_err(|error| session.unexpected(format!("`{text}` ({error})"), "a GTID set"))
 }
 
@@ -116,7 +114,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 }
 
 /// Reads the answer to `Flavor::binlog_status`.
-pub fn parse_status(session: &Session, mut row: Option<mysql_async::Row>) -> Result<BinlogPosition, Error> {
+pub(crate) fn parse_status(session: &Session, mut row: Option<mysql_async::Row>) -> Result<BinlogPosition, Error> {
     let position = row.as_mut().and_then(|row| {
         let file = row.take_opt(0)?.ok()?;
         let offset = row.take_opt(1)?.ok()?;
@@ -134,7 +132,7 @@ pub fn parse_status(session: &Session, mut row: Option<mysql_async::Row>) -> Res
 ///
 /// # Errors
 /// `TimedOut` after a minute.
-pub async fn require_visible(session: &mut Session, transactions: &TransactionSet) -> Result<(), Error> {
+pub(crate) async fn require_visible(session: &mut Session, transactions: &TransactionSet) -> Result<(), Error> {
     for _ in 0..WAITS_MAX {
         if await_visible(session, transactions).await? {
             return Ok(());

@@ -6,13 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::stream::{BinlogPosition, TransactionId, is_at_or_after};
 
 use crate::source::binlog::xid::Xid;
 
 #[derive(Debug, Default)]
-pub struct PreparedTransactions {
+pub(crate) struct PreparedTransactions {
     waiting: BTreeMap<Xid, TransactionId>,
     /// The position up to which the copy includes the rows of all committed XA transactions; `None` if this stream starts no
     /// copy.
@@ -22,24 +21,24 @@ pub struct PreparedTransactions {
 impl PreparedTransactions {
     /// Records that the copy includes the rows of every XA transaction that was committed up to this position. An XA COMMIT in
     /// that range is then accepted even if its XA PREPARE precedes the stream.
-    pub fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
+    pub(crate) fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
         self.copied_until = position;
     }
 
     /// Adds a prepared transaction. Returns false if a transaction with that XID is already prepared.
-    pub fn insert(&mut self, xid: Xid, gtid: TransactionId) -> bool {
+    pub(crate) fn insert(&mut self, xid: Xid, gtid: TransactionId) -> bool {
         self.waiting.insert(xid, gtid).is_none()
     }
 
     /// Removes a transaction when it commits or rolls back, and returns its GTID. Returns `None` if it was prepared before the
     /// stream began.
-    pub fn remove(&mut self, xid: &Xid) -> Option<TransactionId> {
+    pub(crate) fn remove(&mut self, xid: &Xid) -> Option<TransactionId> {
         self.waiting.remove(xid)
     }
 
     /// Whether the copy includes the rows of a transaction whose XA COMMIT ends at `end`, although its XA PREPARE was never
     /// read.
-    pub fn is_copied(&self, end: &BinlogPosition) -> bool {
+    pub(crate) fn is_copied(&self, end: &BinlogPosition) -> bool {
         self.copied_until.as_ref().is_some_and(|until| is_at_or_after(until, end))
     }
 }

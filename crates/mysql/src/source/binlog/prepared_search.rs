@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use peer_replication::stream::transaction_set::{PositionForm, TransactionId, TransactionSet};
+use peer_replication::stream::{PositionForm, TransactionId, TransactionSet};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -16,7 +16,7 @@ use crate::source::binlog::positions;
 use crate::source::binlog::xid::Xid;
 
 /// The error of XA RECOVER without XA_RECOVER_ADMIN.
-pub const XA_RECOVER_REFUSED: u16 = 1401;
+pub(crate) const XA_RECOVER_REFUSED: u16 = 1401;
 /// Maximum total size of the binlog files to search. The newest file is always searched, whatever its size. A higher limit lets
 /// jobs start despite older prepared transactions, but costs the source more (guess: about ten seconds of one core).
 const SEARCH_BYTES_MAX: u64 = 256 << 20;
@@ -26,14 +26,14 @@ const SEARCH_BYTES_MAX: u64 = 256 << 20;
 static NOT_FOUND: Mutex<Option<(String, Vec<String>)>> = Mutex::new(None);
 
 /// Whether any XA statement has run since the server started.
-pub async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
     let counts: Vec<(String, u64)> = session.rows("SHOW GLOBAL STATUS LIKE 'Com\\_xa\\_%'").await?;
     Ok(counts.iter().any(|(name, count)| name != "Com_xa_recover" && *count > 0))
 }
 
 /// Returns the GTIDs of these prepared transactions. Returns `None` if any of their XA PREPARE events is not in the newest part
 /// of the binlog.
-pub async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<TransactionSet>, Error> {
+pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<TransactionSet>, Error> {
     let form = positions::preferred_form(session).await?;
     let mut missing: BTreeMap<String, Option<TransactionId>> =
         open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();

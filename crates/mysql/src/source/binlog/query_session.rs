@@ -3,7 +3,7 @@
 //! `assembler` uses them for DDL statements. Decoding stops at an unknown variable, because its length is unknown; the variables
 //! that matter here precede newer ones.
 
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::DdlSession;
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 
@@ -14,7 +14,7 @@ const SCHEMAS_MAX: usize = 254;
 const NO_FOREIGN_KEY_CHECKS: usize = 1 << 26;
 
 /// Reads the status variables (mysql: `libs/mysql/binlog/event/statement_events.h`); `seconds` is the event's time.
-pub fn read(status: &[u8], default_schema: &str, seconds: u32) -> DdlSession {
+pub(crate) fn read(status: &[u8], default_schema: &str, seconds: u32) -> DdlSession {
     let mut session = DdlSession {
         default_schema: default_schema.to_owned(),
         timestamp_us: u64::from(seconds) * 1_000_000,
@@ -26,14 +26,14 @@ pub fn read(status: &[u8], default_schema: &str, seconds: u32) -> DdlSession {
 }
 
 /// The flags of the session, which come first; 0 if they are missing.
-pub fn flags(status: &[u8]) -> u32 {
+pub(crate) fn flags(status: &[u8]) -> u32 {
     let flags = status.strip_prefix(&[0]).and_then(<[u8]>::first_chunk);
     flags.copied().map_or(0, u32::from_le_bytes)
 }
 
 /// The schemas in which a statement changes rows, directly or through triggers, functions and views. `None` if the server does
 /// not list them, which happens, for example, when foreign keys reference the changed table.
-pub fn updated_schemas(status: &[u8]) -> Option<Vec<String>> {
+pub(crate) fn updated_schemas(status: &[u8]) -> Option<Vec<String>> {
     let mut cursor = ByteCursor::new(status);
     let mut updated = None;
     while read_variable(&mut cursor, &mut DdlSession::default(), &mut updated).is_some() {}

@@ -3,11 +3,9 @@
 //! It pulls entries from a `subscription`, which `assembler` turns into a job's transactions; `stages::pump` calls `next`.
 //! After an error the reader is unusable, and a new one starts after the last applied transaction.
 
+use peer_replication::job::SinkSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::spec::SinkSpec;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::reader_event::ReaderEvent;
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::{BinlogPosition, ReaderEvent, TransactionSet};
 
 use crate::error::Error;
 use crate::schema::cascades::has_unlogged_cascades;
@@ -47,7 +45,7 @@ impl BinlogReader {
     }
 
     /// `scope` must come from `scope_on_server`.
-    pub fn new(entries: Subscription, scope: Scope) -> Self {
+    pub(crate) fn new(entries: Subscription, scope: Scope) -> Self {
         let database = entries.database().clone();
         Self {
             entries,
@@ -60,7 +58,7 @@ impl BinlogReader {
 
     /// Makes the reader emit these transactions without their changes.
     #[must_use]
-    pub fn skipping(mut self, skips: TransactionSet) -> Self {
+    pub(crate) fn skipping(mut self, skips: TransactionSet) -> Self {
         self.assembler.skip(skips);
         self
     }
@@ -68,14 +66,14 @@ impl BinlogReader {
     /// Configures the reader for a stream that begins with a copy. The copy includes the rows of every XA transaction that was
     /// committed up to `position` (docs/algorithms/xa.md#start).
     #[must_use]
-    pub fn copied_until(mut self, position: Option<BinlogPosition>) -> Self {
+    pub(crate) fn copied_until(mut self, position: Option<BinlogPosition>) -> Self {
         self.assembler.set_copied_until(position);
         self
     }
 
     /// Makes the reader also report what only some sinks need: the progress of a `reverse_job`, or the binlog positions of rows.
     #[must_use]
-    pub fn for_sink(mut self, sink: &SinkSpec) -> Self {
+    pub(crate) fn for_sink(mut self, sink: &SinkSpec) -> Self {
         match sink {
             SinkSpec::Mysql(sink) => self.assembler.read_marks(sink.meta_schema.clone(), sink.reverse_job.clone()),
             SinkSpec::Kafka(sink) => self.assembler.enable_details(sink.records.wants_query()),
@@ -93,7 +91,7 @@ impl BinlogReader {
     /// Configures the reader for a caller that applies nothing: it skips statements, and rows that do not match the known
     /// definitions.
     #[must_use]
-    pub fn observing(mut self) -> Self {
+    pub(crate) fn observing(mut self) -> Self {
         self.assembler.set_observe_only();
         self
     }
@@ -148,7 +146,7 @@ impl BinlogReader {
 }
 
 /// Configures the scope with this server's name case rules and the versioned comments that it executes.
-pub async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
+pub(crate) async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
     session.detect_hosting().await?;
     let sql = "SELECT @@GLOBAL.lower_case_table_names <> 0, @@GLOBAL.explicit_defaults_for_timestamp";
     let (is_folding, has_explicit_timestamps) = session.first(sql).await?.unwrap_or_default();

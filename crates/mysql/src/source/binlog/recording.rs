@@ -2,7 +2,7 @@
 //!
 //! `stages::relay` stores the bytes. They are exactly what the server sent, so no table definitions are needed here.
 
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 
 use crate::error::Error;
 use crate::error_fix::RESYNC;
@@ -11,7 +11,7 @@ use crate::source::binlog::event::kind;
 use crate::source::binlog::marks::{Mark, TransactionMarks};
 
 /// Plays back recorded bytes as events. Like a real server, it omits the transactions that are already in `received`.
-pub struct DumpPlayer<'a> {
+pub(crate) struct DumpPlayer<'a> {
     feed: DumpFeed,
     received: &'a mut TransactionSet,
     marks: TransactionMarks,
@@ -20,7 +20,7 @@ pub struct DumpPlayer<'a> {
 
 impl<'a> DumpPlayer<'a> {
     /// Creates a player at the start of a dump. Each transaction that is played back is added to `received`.
-    pub fn new(received: &'a mut TransactionSet) -> Self {
+    pub(crate) fn new(received: &'a mut TransactionSet) -> Self {
         Self {
             feed: DumpFeed::new(),
             received,
@@ -29,12 +29,12 @@ impl<'a> DumpPlayer<'a> {
         }
     }
 
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.feed.buffer().extend_from_slice(bytes);
     }
 
     /// Returns the next event; `None` if more bytes are needed.
-    pub fn pop(&mut self) -> Result<Option<FeedItem>, Error> {
+    pub(crate) fn pop(&mut self) -> Result<Option<FeedItem>, Error> {
         while let Some(delivered) = self.feed.step().map_err(unreadable)? {
             if let FeedItem::Event(event) = &delivered {
                 match self.marks.read(event).map_err(unreadable)? {
@@ -51,7 +51,7 @@ impl<'a> DumpPlayer<'a> {
 }
 
 /// Returns the error for an unreadable relay log. Another peer may have a readable one.
-pub fn unreadable(reason: impl ToString) -> Error {
+pub(crate) fn unreadable(reason: impl ToString) -> Error {
     Error::Failover {
         found: format!("the relay log cannot be read: {}", reason.to_string()).into(),
         fix: format!("if no other peer has a relay log, {RESYNC}"),

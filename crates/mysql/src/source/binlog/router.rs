@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::transaction_set::TransactionId;
+use peer_replication::stream::{BinlogPosition, TransactionId};
 use peer_schema::sql::name::TableName;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -32,7 +31,7 @@ const HELD_MAX: usize = 16;
 
 /// What a subscriber receives.
 #[derive(Clone, Debug)]
-pub enum Interest {
+pub(crate) enum Interest {
     /// Every entry, without delay.
     Everything,
     /// The transactions that concern a job.
@@ -142,7 +141,7 @@ enum Audience {
 }
 
 #[derive(Debug)]
-pub struct Router {
+pub(crate) struct Router {
     framer: Framer,
     /// `None` stands for a subscriber that has left, so that `routes` stays valid.
     subscribers: Vec<Option<Subscriber>>,
@@ -158,7 +157,7 @@ pub struct Router {
 }
 
 impl Router {
-    pub fn new(framer: Framer, interest: Interest, queue: DeliverySender) -> Self {
+    pub(crate) fn new(framer: Framer, interest: Interest, queue: DeliverySender) -> Self {
         let first = Subscriber {
             interest,
             queue,
@@ -181,25 +180,25 @@ impl Router {
         self.subscribers.iter().flatten()
     }
 
-    pub fn subscriber_count(&self) -> usize {
+    pub(crate) fn subscriber_count(&self) -> usize {
         self.subscribers().count()
     }
 
     /// Whether some subscriber is ready for more. The dump advances at the speed of its fastest subscriber.
-    pub fn has_demand(&self) -> bool {
+    pub(crate) fn has_demand(&self) -> bool {
         self.subscribers().any(|subscriber| subscriber.queue.has_room())
     }
 
-    pub fn needs_bytes(&self) -> bool {
+    pub(crate) fn needs_bytes(&self) -> bool {
         self.subscribers().any(Subscriber::takes_bytes)
     }
 
-    pub fn is_level_with(&self, other: &Self) -> bool {
+    pub(crate) fn is_level_with(&self, other: &Self) -> bool {
         self.framer.is_level_with(&other.framer)
     }
 
     /// Takes over the subscribers of a dump that is level with this one. `wake` is the signal of this router's dump.
-    pub fn absorb(&mut self, other: &mut Self, wake: &Arc<Notify>) {
+    pub(crate) fn absorb(&mut self, other: &mut Self, wake: &Arc<Notify>) {
         for subscriber in other.subscribers.drain(..).flatten() {
             subscriber.queue.set_wake(Arc::clone(wake));
             self.subscribers.push(Some(subscriber));
@@ -209,7 +208,7 @@ impl Router {
     }
 
     /// Takes bytes of the dump. Call it before `push` with the item that they complete.
-    pub fn push_bytes(&mut self, bytes: &[u8]) {
+    pub(crate) fn push_bytes(&mut self, bytes: &[u8]) {
         for subscriber in self.subscribers.iter_mut().flatten().filter(|one| one.takes_bytes()) {
             subscriber.queue.push(Delivery::Bytes(bytes.to_vec()));
         }
@@ -217,7 +216,7 @@ impl Router {
 
     /// # Errors
     /// The event is damaged, or the dump has ended.
-    pub fn push(&mut self, item: FeedItem) -> Result<(), Error> {
+    pub(crate) fn push(&mut self, item: FeedItem) -> Result<(), Error> {
         let Some(entry) = self.framer.push(item)? else { return Ok(()) };
         match &entry {
             LogEntry::Begin(_) => self.begin(entry),
@@ -355,14 +354,14 @@ impl Router {
     }
 
     /// Returns when `publish` must be called to deliver the waiting ranges; `None` if there are none.
-    pub fn flush_due_at(&self) -> Option<Instant> {
+    pub(crate) fn flush_due_at(&self) -> Option<Instant> {
         let count = u32::try_from(self.subscriber_count()).unwrap_or(u32::MAX);
         let has_ranges = self.subscribers().any(|subscriber| !subscriber.passed.is_empty());
         has_ranges.then(|| self.flushed_at + RANGE_INTERVAL * count)
     }
 
     /// Tells every subscriber how far the dump has read.
-    pub fn flush(&mut self, now: Instant) {
+    pub(crate) fn flush(&mut self, now: Instant) {
         self.flushed_at = now;
         let is_idle = std::mem::take(&mut self.has_heartbeat) && self.held.is_empty();
         let position = LogEntry::Position(self.framer.position().clone());
@@ -375,7 +374,7 @@ impl Router {
     }
 
     /// Hands the routed entries to the subscribers. Removes the subscribers that have left, and detaches those that are too slow.
-    pub fn publish(&mut self, now: Instant) {
+    pub(crate) fn publish(&mut self, now: Instant) {
         if self.flush_due_at().is_some_and(|due| due <= now) {
             self.flush(now);
         }
@@ -396,7 +395,7 @@ impl Router {
     }
 
     /// Ends all subscriptions with an error, after the entries that precede it.
-    pub fn fail(&mut self, error: &Error) {
+    pub(crate) fn fail(&mut self, error: &Error) {
         for mut subscriber in self.subscribers.drain(..).flatten() {
             subscriber.send_passed();
             subscriber.queue.push(Delivery::Failed(Box::new(error.clone())));

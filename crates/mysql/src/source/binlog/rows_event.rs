@@ -5,9 +5,8 @@
 
 use bytes::Bytes;
 use peer_schema::row::cascade::is_cascading;
-use peer_schema::row::change::Change;
 use peer_schema::row::image::bitmap;
-use peer_schema::row::layout::{Row, RowError};
+use peer_schema::row::{Change, Row, RowError};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::kind;
@@ -16,10 +15,10 @@ use crate::source::binlog::rows_head::{RowsError, RowsHead};
 use crate::source::binlog::scope::ScopeTable;
 
 /// Table id of the event that only ends a statement.
-pub const TABLE_ID_NONE: u64 = 0x00ff_ffff;
+pub(crate) const TABLE_ID_NONE: u64 = 0x00ff_ffff;
 
 /// Whether a rows event is the last of its statement. `STMT_END_F` is the lowest bit of the flags, which follow the table ID.
-pub fn ends_statement(body: &[u8]) -> bool {
+pub(crate) fn ends_statement(body: &[u8]) -> bool {
     body.get(6).is_some_and(|flags| flags & 1 != 0)
 }
 
@@ -29,13 +28,13 @@ const NO_FOREIGN_KEY_CHECKS: u16 = 0x02;
 const SQL_FOREIGN_KEYS: u16 = 0x10;
 
 /// Whether the storage engine performed the cascades of this rows event, so that they are not in the binary log.
-pub fn omits_cascades(body: &[u8]) -> bool {
+pub(crate) fn omits_cascades(body: &[u8]) -> bool {
     let mut cursor = ByteCursor::new(body);
     let flags = cursor.skip(6).and_then(|()| cursor.uint(2));
     flags.is_some_and(|flags| flags & usize::from(NO_FOREIGN_KEY_CHECKS | SQL_FOREIGN_KEYS) == 0)
 }
 
-pub fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
+pub(crate) fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let head = RowsHead::read(event_kind, body, table)?;
     let changes = if head.is_full(table) {
         decode_full_rows(event_kind, Bytes::copy_from_slice(head.rows), table)?
@@ -137,7 +136,7 @@ impl Rows<'_> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::{ColumnKind, SchemaId};
+    use peer_schema::table::{ColumnKind, SchemaId};
     use proptest::prelude::*;
 
     use super::*;

@@ -1,13 +1,13 @@
 //! The fields of a rows event that precede its rows.
 
-use peer_schema::row::layout::{RowError, is_set};
+use peer_schema::row::{RowError, is_set};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::{CorruptEvent, kind};
 use crate::source::binlog::scope::ScopeTable;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RowsError {
+pub(crate) enum RowsError {
     /// The event's header is truncated.
     #[error(transparent)]
     Damaged(#[from] CorruptEvent),
@@ -18,7 +18,7 @@ pub enum RowsError {
     Incomplete(String),
 }
 
-pub struct RowsHead<'a> {
+pub(crate) struct RowsHead<'a> {
     /// Columns of the first image of each change.
     pub present: &'a [u8],
     /// Columns of the second image; equal to `present` if there is only one image.

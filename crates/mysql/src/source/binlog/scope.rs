@@ -11,26 +11,17 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use itertools::Itertools;
-use peer_replication::ddl::ddl_plan;
-use peer_replication::ddl::position::{DdlPosition, TableRole};
-use peer_replication::ddl::scope::{ReplicatedNames, TableImpact, changes_rows};
 use peer_replication::ddl::statement::{self, DdlStatement, TableBody};
-use peer_replication::scope::rule::SelectedTable;
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::stream::catalog::Catalog;
-use peer_replication::stream::progress::CopyRow;
-use peer_replication::stream::schema_change::{Ddl, DdlKind, DdlStep};
-use peer_replication::stream::transaction_set::{TransactionId, TransactionSet};
-use peer_schema::definition::column::ColumnDefinition;
-use peer_schema::definition::constraint::ForeignKey;
-use peer_schema::definition::session::DdlSession;
+use peer_replication::ddl::{DdlPosition, ReplicatedNames, TableImpact, TableRole, changes_rows, ddl_plan};
+use peer_replication::scope::{SelectedTable, TableSelector};
+use peer_replication::stream::{Catalog, CopyRow, Ddl, DdlKind, DdlStep, TransactionId, TransactionSet};
+use peer_schema::definition::{ColumnDefinition, DdlSession, ForeignKey};
+use peer_schema::row::RowLayout;
 use peer_schema::row::cascade::referenced;
-use peer_schema::row::layout::RowLayout;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::ParseMode;
-use peer_schema::table::recomputation::is_computable;
 use peer_schema::table::reshape::name_after;
-use peer_schema::table::schema::{Cascade, Column, ColumnKind, SchemaId, TableSchema};
+use peer_schema::table::{Cascade, Column, ColumnKind, SchemaId, TableSchema, is_computable};
 
 use crate::flavor::Flavor;
 use crate::schema::cascades;
@@ -65,7 +56,7 @@ pub struct Scope {
 }
 
 #[derive(Debug)]
-pub struct ScopeTable {
+pub(crate) struct ScopeTable {
     pub id: SchemaId,
     pub schema: TableSchema,
     pub layout: RowLayout,
@@ -84,14 +75,14 @@ pub struct ScopeTable {
 
 /// The value of a column that both an INSERT and its row image omit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OmittedValue {
+pub(crate) enum OmittedValue {
     Null,
     Value(Vec<u8>),
     Unknown,
 }
 
 impl ScopeTable {
-    pub fn new(id: SchemaId, schema: TableSchema, since: TransactionSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: TableSchema, since: TransactionSet) -> Self {
         let layout = RowLayout::new(&schema);
         let left_out = |(at, column): (usize, &Column)| match schema.defaults.as_ref().map(|defaults| defaults.get(&at)) {
             Some(Some(hex)) => HEXLOWER_PERMISSIVE
@@ -144,7 +135,7 @@ impl ScopeTable {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum StatementEffect {
+pub(crate) enum StatementEffect {
     Elsewhere,
     /// The statement affects no replicated table, but row events follow in the same transaction.
     ElsewhereWithRows,
@@ -161,7 +152,7 @@ impl Scope {
 
     /// Builds the scope from these tables and the job's table selection `wanted`. `copy` identifies the tables whose definitions
     /// were read after the job began.
-    pub fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<TableSelector>) -> Self {
+    pub(crate) fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<TableSelector>) -> Self {
         Self::default().next(
             tables.iter().map(|(id, schema)| (*id, schema)),
             copy,
@@ -171,7 +162,7 @@ impl Scope {
     }
 
     /// Returns the scope after a schema change. The new scope shares the unchanged tables with `self`.
-    pub fn next<'a>(
+    pub(crate) fn next<'a>(
         &self,
         tables: impl Iterator<Item = (SchemaId, &'a TableSchema)> + Clone,
         copy: &[CopyRow],
@@ -219,7 +210,7 @@ impl Scope {
 
     /// Configures the scope for a server's flavor, `lower_case_table_names` and `explicit_defaults_for_timestamp`.
     #[must_use]
-    pub fn on_server(self, flavor: Flavor, is_folding: bool, has_explicit_timestamps: bool) -> Self {
+    pub(crate) fn on_server(self, flavor: Flavor, is_folding: bool, has_explicit_timestamps: bool) -> Self {
         Self {
             is_folding,
             flavor,
@@ -230,7 +221,7 @@ impl Scope {
 
     /// Sets whether the sink is a database.
     #[must_use]
-    pub fn for_database(self, is_for_database: bool) -> Self {
+    pub(crate) fn for_database(self, is_for_database: bool) -> Self {
         Self { is_for_database, ..self }
     }
 
@@ -269,7 +260,7 @@ impl Scope {
     }
 
     #[must_use]
-    pub fn with_unlogged_cascades(self, has_unlogged_cascades: bool) -> Self {
+    pub(crate) fn with_unlogged_cascades(self, has_unlogged_cascades: bool) -> Self {
         Self {
             has_unlogged_cascades,
             ..self
@@ -277,7 +268,7 @@ impl Scope {
     }
 
     /// Adds context from the scope to a schema change, such as the row count of a ghost table.
-    pub fn annotate(&self, ddl: &mut Ddl) {
+    pub(crate) fn annotate(&self, ddl: &mut Ddl) {
         ddl.ghost_rows = self.ghost_rows.follow(ddl, &self.catalog);
         ddl.has_unlogged_cascades = self.has_unlogged_cascades;
         ddl.schema_collation = ddl
@@ -287,7 +278,7 @@ impl Scope {
     }
 
     /// Returns a statement as the server executed it, including the versioned comments that apply to its version.
-    pub fn executed<'a>(&self, text: &'a [u8], reading: ParseMode) -> Cow<'a, [u8]> {
+    pub(crate) fn executed<'a>(&self, text: &'a [u8], reading: ParseMode) -> Cow<'a, [u8]> {
         match std::str::from_utf8(text) {
             Ok(text) if text.contains("/*!") || text.contains("/*M!") => {
                 Cow::Owned(self.flavor.executed_text(text, reading).into_bytes())
@@ -296,7 +287,7 @@ impl Scope {
         }
     }
 
-    pub fn find(&self, schema: &[u8], table: &[u8]) -> Option<&Arc<ScopeTable>> {
+    pub(crate) fn find(&self, schema: &[u8], table: &[u8]) -> Option<&Arc<ScopeTable>> {
         // Names in table maps are UTF-8, so a name that is not valid UTF-8 cannot be in scope.
         let schema = std::str::from_utf8(schema).ok()?;
         self.schemas.get(schema)?.get(std::str::from_utf8(table).ok()?)
@@ -343,7 +334,7 @@ impl Scope {
     }
 
     /// Returns the ghost table with this name, if any. Its rows are counted but not replicated.
-    pub fn find_ghost(&self, schema: &[u8], table: &[u8]) -> Option<ScopeTable> {
+    pub(crate) fn find_ghost(&self, schema: &[u8], table: &[u8]) -> Option<ScopeTable> {
         let mut ghosts = self.catalog.ghosts().iter().map(|ghost| &ghost.definition);
         let ghost = ghosts.find(|ghost| ghost.name.schema.as_bytes() == schema && ghost.name.table.as_bytes() == table)?;
         Some(ScopeTable::new(GHOST, ghost.clone(), TransactionSet::default()))
@@ -359,7 +350,7 @@ impl Scope {
 
     /// Classifies a statement as a table definition change, a statement-format row change, or something else. `status` holds the
     /// event's status variables.
-    pub fn classify(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &TransactionId) -> StatementEffect {
+    pub(crate) fn classify(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &TransactionId) -> StatementEffect {
         let Some(mut statement) = statement::read(text, session) else {
             if changes_rows(text) {
                 return match self.names.touched_by_rows(updated_schemas(status).as_deref()) {
@@ -453,7 +444,7 @@ impl Scope {
         self.schemas.get(&name.schema)?.get(&name.table)
     }
 
-    pub fn choice(&self, name: &TableName) -> Option<SelectedTable> {
+    pub(crate) fn choice(&self, name: &TableName) -> Option<SelectedTable> {
         self.wanted.as_ref()?.choice(name)
     }
 
@@ -493,13 +484,13 @@ impl Scope {
         possible
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = &Arc<ScopeTable>> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &Arc<ScopeTable>> {
         self.schemas.values().flat_map(HashMap::values)
     }
 
     /// Returns the tables whose definitions were read after this transaction, so that the transaction must not be applied to
     /// them.
-    pub fn covered(&self, gtid: &TransactionId) -> Vec<SchemaId> {
+    pub(crate) fn covered(&self, gtid: &TransactionId) -> Vec<SchemaId> {
         let tables = self.tables().filter(|table| table.since.contains(gtid));
         tables.map(|table| table.id).collect()
     }
@@ -514,7 +505,7 @@ impl Scope {
     }
 
     /// The name as the server and the job spell it.
-    pub fn canonical_name(&self, name: TableName) -> TableName {
+    pub(crate) fn canonical_name(&self, name: TableName) -> TableName {
         if !self.is_folding {
             return name;
         }
@@ -527,7 +518,7 @@ impl Scope {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

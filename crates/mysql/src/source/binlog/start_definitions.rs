@@ -7,15 +7,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peer_replication::ddl::scope::{ReplicatedNames, TableImpact};
 use peer_replication::ddl::statement::{self, DdlStatement};
+use peer_replication::ddl::{ReplicatedNames, TableImpact};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::JobSpec;
 use peer_replication::redactable;
-use peer_replication::scope::selector::TableSelector;
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::scope::TableSelector;
+use peer_replication::stream::{BinlogPosition, TransactionSet, is_at_or_after};
 use peer_replication::text::wall_time::rfc3339;
 use peer_schema::sql::name::TableName;
 
@@ -37,7 +36,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// `Unsuitable` names the first statement after `start` that may have changed a table that existed then.
-pub async fn check(
+pub(crate) async fn check(
     session: &mut Session,
     spec: &JobSpec,
     database: &DatabaseSpec,

@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
+use peer_replication::job::StartPoint;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::StartPoint;
-use peer_replication::stream::binlog_position::{BinlogPosition, is_at_or_after};
-use peer_replication::stream::position::{DumpStart, FIRST_EVENT};
-use peer_replication::stream::transaction_set::{PositionForm, SourceId, TransactionSet};
+use peer_replication::stream::{BinlogPosition, DumpStart, FIRST_EVENT, PositionForm, SourceId, TransactionSet, is_at_or_after};
 use peer_replication::text::wall_time::rfc3339;
 use tokio::time::timeout;
 use tracing::info;
@@ -31,7 +29,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `Unsuitable`: the server's history has no such position.
-pub async fn resolve(
+pub(crate) async fn resolve(
     session: &mut Session,
     start: &StartPoint,
     database: &DatabaseSpec,
@@ -65,7 +63,11 @@ pub async fn resolve(
 ///
 /// # Errors
 /// `Unsuitable`: there is no such file, or the position is not between two transactions.
-pub async fn executed_before(session: &mut Session, start: &BinlogPosition, form: PositionForm) -> Result<TransactionSet, Error> {
+pub(crate) async fn executed_before(
+    session: &mut Session,
+    start: &BinlogPosition,
+    form: PositionForm,
+) -> Result<TransactionSet, Error> {
     require_file(session, &start.file).await?;
     let mut events = EventListing::for_file(&start.file);
     let mut executed = TransactionSet::default();
@@ -133,7 +135,7 @@ async fn require_file(session: &mut Session, file: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// `Unsuitable`: the set's form differs from the server's positions, or it has transactions that the server lacks.
-pub async fn checked_set(session: &mut Session, given: &TransactionSet) -> Result<TransactionSet, Error> {
+pub(crate) async fn checked_set(session: &mut Session, given: &TransactionSet) -> Result<TransactionSet, Error> {
     let form = positions::preferred_form(session).await?;
     let executed = positions::executed(session, form).await?;
     let missing = given.subtract(&executed);
@@ -193,7 +195,7 @@ pub(super) async fn next_event(dump: &mut DumpConnection, address: &str) -> Resu
 }
 
 /// Searches the binary log by time.
-pub struct TimeSearch<'a> {
+pub(crate) struct TimeSearch<'a> {
     pub session: &'a mut Session,
     pub database: &'a DatabaseSpec,
     /// The identity under which the log is read.
@@ -207,7 +209,7 @@ impl TimeSearch<'_> {
     ///
     /// # Errors
     /// Same as `file`.
-    pub async fn find_position(&mut self) -> Result<BinlogPosition, Error> {
+    pub(crate) async fn find_position(&mut self) -> Result<BinlogPosition, Error> {
         let file = self.file().await?;
         let end = binlog_end(self.session).await?;
         let mut dump = self.open(&file).await?;
@@ -236,7 +238,7 @@ impl TimeSearch<'_> {
     ///
     /// # Errors
     /// `Unsuitable`: the time is in the future, or the log does not reach back to it.
-    pub async fn file(&mut self) -> Result<String, Error> {
+    pub(crate) async fn file(&mut self) -> Result<String, Error> {
         let now_s = heartbeat::read(self.session, PositionForm::File).await?.source_now_us / 1_000_000;
         if self.seconds > now_s {
             return Err(self.refusal(

@@ -6,15 +6,11 @@
 
 use std::borrow::Cow;
 
-use peer_replication::ddl::scope::TableImpact;
+use peer_replication::ddl::TableImpact;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::origin::Origin;
-use peer_replication::stream::schema_change::{Ddl, DdlStep};
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_schema::definition::intent::ChangeIntent;
-use peer_schema::definition::session::DdlSession;
-use peer_schema::sql::client_charset::needs_conversion;
+use peer_replication::stream::{BinlogPosition, Ddl, DdlStep, Origin, TransactionId};
+use peer_schema::definition::{ChangeIntent, DdlSession};
+use peer_schema::sql::needs_conversion;
 use peer_schema::sql::token::ParseMode;
 
 use crate::flavor::UTF8MB4_GENERAL_CI;
@@ -23,7 +19,7 @@ use crate::source::binlog::scope::{Scope, StatementEffect};
 
 /// A statement with the session it ran in.
 #[derive(Clone, Debug)]
-pub struct Statement<'a> {
+pub(crate) struct Statement<'a> {
     text: Cow<'a, [u8]>,
     /// Status variables of the event.
     status: Cow<'a, [u8]>,
@@ -33,7 +29,7 @@ pub struct Statement<'a> {
 }
 
 #[derive(Debug)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// The statement has no effect on the job. `has_rows` is true if rows follow in the same transaction.
     None { has_rows: bool },
     /// The statement changes the definition of replicated tables, or the defaults of a schema that contains replicated tables.
@@ -44,7 +40,7 @@ pub enum Effect {
 
 impl<'a> Statement<'a> {
     /// The statement of an event that ends at offset `end` of the binlog file.
-    pub fn new(query: &Query<'a>, session: DdlSession, end: u64) -> Self {
+    pub(crate) fn new(query: &Query<'a>, session: DdlSession, end: u64) -> Self {
         Self {
             text: Cow::Borrowed(query.text),
             status: Cow::Borrowed(query.status),
@@ -55,39 +51,39 @@ impl<'a> Statement<'a> {
     }
 
     /// The text in the client's character set.
-    pub fn text(&self) -> &[u8] {
+    pub(crate) fn text(&self) -> &[u8] {
         &self.text
     }
 
     /// Number of the collation of the client's character set.
-    pub fn client_collation(&self) -> u16 {
+    pub(crate) fn client_collation(&self) -> u16 {
         self.session.parse_mode().client_collation
     }
 
-    pub fn parse_mode(&self) -> ParseMode {
+    pub(crate) fn parse_mode(&self) -> ParseMode {
         self.session.parse_mode()
     }
 
     /// Offset in the binlog file at which its event ends.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
-    pub fn default_schema(&self) -> &str {
+    pub(crate) fn default_schema(&self) -> &str {
         &self.session.default_schema
     }
 
     /// The text for an error; see [`digest`].
-    pub fn digest(&self) -> Redactable {
+    pub(crate) fn digest(&self) -> Redactable {
         digest(&self.text, self.parse_mode())
     }
 
     /// Whether the statement's meaning depends on characters that only the source can convert.
-    pub fn needs_conversion(&self) -> bool {
+    pub(crate) fn needs_conversion(&self) -> bool {
         needs_conversion(&self.text, self.session.parse_mode())
     }
 
-    pub fn into_owned(self) -> Statement<'static> {
+    pub(crate) fn into_owned(self) -> Statement<'static> {
         Statement {
             text: Cow::Owned(self.text.into_owned()),
             status: Cow::Owned(self.status.into_owned()),
@@ -100,7 +96,7 @@ impl<'a> Statement<'a> {
     /// Replaces the statement's text with the UTF-8 text from the source. If `in_utf8` is `None`, the statement has no UTF-8 form
     /// and is returned unchanged.
     #[must_use]
-    pub fn converted(mut self, in_utf8: Option<String>) -> Self {
+    pub(crate) fn converted(mut self, in_utf8: Option<String>) -> Self {
         if let (Some(text), Some(collations)) = (in_utf8, &mut self.session.collations) {
             collations[0] = UTF8MB4_GENERAL_CI;
             self.text = Cow::Owned(text.into_bytes());
@@ -110,7 +106,7 @@ impl<'a> Statement<'a> {
 
     /// Returns the statement's effect on the tables in `scope`. `gtid` and `position` are the ID and end position of its
     /// transaction.
-    pub fn effect(&self, scope: &Scope, gtid: &TransactionId, commit_us: u64, position: BinlogPosition) -> Effect {
+    pub(crate) fn effect(&self, scope: &Scope, gtid: &TransactionId, commit_us: u64, position: BinlogPosition) -> Effect {
         let text = scope.executed(&self.text, self.session.parse_mode());
         let (kind, mut steps) = match scope.classify(&text, &self.status, &self.session, gtid) {
             StatementEffect::Elsewhere => return Effect::None { has_rows: false },

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::stream::transaction_set::TransactionSet;
+use peer_replication::stream::TransactionSet;
 use tokio::sync::mpsc;
 use tracing::info;
 
@@ -23,7 +23,7 @@ use crate::source::binlog::router::Interest;
 use crate::source::session::{self, check_server};
 
 /// The events of a relay log. `FeedItem::End` means that the server has all later transactions.
-pub type ReplayedEvents = mpsc::Receiver<Result<FeedItem, Error>>;
+pub(crate) type ReplayedEvents = mpsc::Receiver<Result<FeedItem, Error>>;
 
 enum Input {
     Relay(ReplayedEvents, Box<Framer>),
@@ -31,7 +31,7 @@ enum Input {
     Dump(DeliveryReceiver),
 }
 
-pub struct Subscription {
+pub(crate) struct Subscription {
     dumps: Arc<Dumps>,
     server_uuid: String,
     interest: Interest,
@@ -49,7 +49,7 @@ impl std::fmt::Debug for Subscription {
 
 impl Subscription {
     /// Subscribes to the transactions of the server `server_uuid` that are not in `from`.
-    pub async fn open(
+    pub(crate) async fn open(
         dumps: Arc<Dumps>,
         server_uuid: String,
         from: TransactionSet,
@@ -70,16 +70,16 @@ impl Subscription {
         })
     }
 
-    pub fn database(&self) -> &DatabaseSpec {
+    pub(crate) fn database(&self) -> &DatabaseSpec {
         self.dumps.database()
     }
 
-    pub fn server_uuid(&self) -> &str {
+    pub(crate) fn server_uuid(&self) -> &str {
         &self.server_uuid
     }
 
     /// Returns the next entry. Cancel-safe. Must not be called again after an error.
-    pub async fn next(&mut self) -> Result<LogEntry, Error> {
+    pub(crate) async fn next(&mut self) -> Result<LogEntry, Error> {
         loop {
             let delivery = match &mut self.input {
                 Input::Dump(queue) => queue.recv().await,

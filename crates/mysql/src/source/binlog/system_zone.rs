@@ -4,8 +4,7 @@
 //! target may lack. Each such statement costs a few queries on the source.
 
 use itertools::Itertools;
-use peer_schema::definition::cursor::Cursor;
-use peer_schema::definition::session::DdlSession;
+use peer_schema::definition::{Cursor, DdlSession};
 use peer_schema::quote;
 
 use crate::error::Error;
@@ -18,7 +17,7 @@ const LAST_S: u32 = 2_145_000_000;
 
 /// Sets the time zone of `source` to its UTC offset at the time of the statement `text`. If the offset varies, also records the offset
 /// at each date in the statement.
-pub async fn resolve(session: &mut Session, text: &[u8], source: &mut DdlSession) -> Result<(), Error> {
+pub(crate) async fn resolve(session: &mut Session, text: &[u8], source: &mut DdlSession) -> Result<(), Error> {
     let Some(name) = source.time_zone.as_ref().filter(|zone| !zone.starts_with(['+', '-'])) else {
         return Ok(());
     };
@@ -51,7 +50,7 @@ async fn read_offsets(session: &mut Session, text: &[u8], source: &mut DdlSessio
 }
 
 /// Returns the UTC offset of the session's time zone; `None` if the offset varies anywhere within the TIMESTAMP range.
-pub async fn fixed_offset(session: &mut Session) -> Result<Option<String>, Error> {
+pub(crate) async fn fixed_offset(session: &mut Session) -> Result<Option<String>, Error> {
     // Sample the whole TIMESTAMP range in 30 × 30 steps. Second 0 is avoided, because MariaDB cannot convert it.
     let numbers = (0..30).map(|number| format!("SELECT {number} AS n")).join(" UNION ALL ");
     let sql = format!(

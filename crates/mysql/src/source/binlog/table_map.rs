@@ -7,10 +7,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use peer_replication::stream::transaction_set::TransactionId;
-use peer_schema::definition::constraint::ForeignKey;
+use peer_replication::stream::TransactionId;
+use peer_schema::definition::ForeignKey;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{ColumnKind, Storage, TableSchema};
+use peer_schema::table::{ColumnKind, Storage, TableSchema};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::{CorruptEvent, kind};
@@ -24,7 +24,7 @@ pub(super) const MAPS_MAX: usize = 1024;
 pub(super) const STATEMENT_MAPS_MAX: usize = 16 * MAPS_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MapError {
+pub(crate) enum MapError {
     #[error(transparent)]
     Damaged(#[from] CorruptEvent),
     #[error("{object}: found {found}, expected {expected}")]
@@ -36,7 +36,7 @@ pub enum MapError {
 }
 
 #[derive(Debug, Default)]
-pub struct TableMaps {
+pub(crate) struct TableMaps {
     /// The mapped tables by table ID. An entry's `table` is `None` if the table is out of scope.
     known: HashMap<u64, CachedMap>,
 }
@@ -53,12 +53,12 @@ struct CachedMap {
 impl TableMaps {
     /// Returns the table for a table ID. Returns `None` if no table map has defined the ID, and `Some(None)` if the table is out
     /// of scope.
-    pub fn table(&self, id: u64) -> Option<Option<&Arc<ScopeTable>>> {
+    pub(crate) fn table(&self, id: u64) -> Option<Option<&Arc<ScopeTable>>> {
         self.known.get(&id).map(|known| known.table.as_ref())
     }
 
     /// Returns a child table and its foreign key, if an unlogged cascade of this rows event would not reach the target.
-    pub fn lost_cascade(&self, id: u64, event_kind: u8) -> Option<&(TableName, ForeignKey)> {
+    pub(crate) fn lost_cascade(&self, id: u64, event_kind: u8) -> Option<&(TableName, ForeignKey)> {
         self.known.get(&id)?.lost_cascades.iter().find(|(_, key)| {
             let [on_delete, on_update] = key.effects();
             match event_kind {
@@ -69,7 +69,7 @@ impl TableMaps {
         })
     }
 
-    pub fn is_in_schema(&self, id: u64, schema: &str, ignores_case: bool) -> bool {
+    pub(crate) fn is_in_schema(&self, id: u64, schema: &str, ignores_case: bool) -> bool {
         let map = self.known.get(&id).and_then(|known| TableMapEvent::read_parts(&known.body));
         map.is_some_and(|map| {
             map.schema == schema.as_bytes() || ignores_case && map.schema.eq_ignore_ascii_case(schema.as_bytes())
@@ -77,17 +77,17 @@ impl TableMaps {
     }
 
     /// Treats a table ID as out of scope until the next table map redefines it.
-    pub fn ignore(&mut self, id: u64) {
+    pub(crate) fn ignore(&mut self, id: u64) {
         self.known.insert(id, CachedMap::default());
     }
 
     /// Forgets all IDs, because a restarted server assigns them again.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.known.clear();
     }
 
     /// Empties a full cache. Call it only at the end of a statement, whose row events need all of the statement's maps.
-    pub fn end_statement(&mut self) {
+    pub(crate) fn end_statement(&mut self) {
         if self.known.len() >= MAPS_MAX {
             self.known.clear();
         }
@@ -95,7 +95,7 @@ impl TableMaps {
 
     /// Processes the body of a `TABLE_MAP` event. `of` holds the GTID of the event's transaction, and whether that transaction
     /// may be a prepared XA transaction.
-    pub fn register(&mut self, scope: &Scope, of: Option<(&TransactionId, bool)>, body: &[u8]) -> Result<(), MapError> {
+    pub(crate) fn register(&mut self, scope: &Scope, of: Option<(&TransactionId, bool)>, body: &[u8]) -> Result<(), MapError> {
         let id = table_id(body)?;
         if self.known.get(&id).is_some_and(|known| *known.body == *body) {
             return Ok(());
@@ -162,7 +162,7 @@ fn progress_table(map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>> {
 }
 
 /// Returns the table name from the body of a TABLE_MAP event.
-pub fn table_of(body: &[u8]) -> Option<TableName> {
+pub(crate) fn table_of(body: &[u8]) -> Option<TableName> {
     let map = TableMapEvent::read_parts(body)?;
     Some(TableName::new(
         String::from_utf8_lossy(map.schema),
@@ -171,7 +171,7 @@ pub fn table_of(body: &[u8]) -> Option<TableName> {
 }
 
 /// Returns the table ID at the start of a rows event or a table map event.
-pub fn table_id(body: &[u8]) -> Result<u64, CorruptEvent> {
+pub(crate) fn table_id(body: &[u8]) -> Result<u64, CorruptEvent> {
     ByteCursor::new(body)
         .uint(6)
         .map(|id| id as u64)
@@ -382,7 +382,7 @@ fn string_bytes(high: u8, low: u8) -> u32 {
 }
 
 /// Returns the type byte and metadata that represent this column kind in a table map; `None` if the binlog has no such type.
-pub fn binlog_type(kind: &ColumnKind) -> Option<(u8, Vec<u8>)> {
+pub(crate) fn binlog_type(kind: &ColumnKind) -> Option<(u8, Vec<u8>)> {
     let pack = match kind.storage() {
         Storage::Fixed(bytes) | Storage::Prefixed(bytes) => bytes,
     };
@@ -425,7 +425,7 @@ pub fn binlog_type(kind: &ColumnKind) -> Option<(u8, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_of;
-    use peer_schema::table::schema::SchemaId;
+    use peer_schema::table::SchemaId;
     use proptest::prelude::*;
 
     use super::*;

@@ -14,7 +14,7 @@ use crate::source::binlog::byte_cursor::ByteCursor;
 const PART_BYTES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Xid {
+pub(crate) struct Xid {
     format: u32,
     global: Vec<u8>,
     branch: Vec<u8>,
@@ -23,7 +23,7 @@ pub struct Xid {
 impl Xid {
     /// Builds an XID from a row of XA RECOVER. `data` holds both parts, and `global_bytes` is the length of the first. `None`
     /// if the lengths are inconsistent.
-    pub fn from_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
+    pub(crate) fn from_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
         let (global, branch) = data.split_at_checked(usize::try_from(global_bytes).ok()?)?;
         Some(Self {
             // Depending on its version, the server prints the 32-bit format ID as signed or unsigned.
@@ -34,7 +34,7 @@ impl Xid {
     }
 
     /// Parses the XID that follows a verb such as `XA START`. The text must have exactly the form `X'6162',X'',1`.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?.trim();
         let mut parts = text.split(',');
         let global = hex(parts.next()?)?;
@@ -66,7 +66,7 @@ fn hex(literal: &str) -> Option<Vec<u8>> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum XaStatement {
+pub(crate) enum XaStatement {
     Start(Xid),
     End,
     Commit(Xid),
@@ -76,7 +76,7 @@ pub enum XaStatement {
 impl XaStatement {
     /// Parses a statement that begins with `XA `. Returns `None` if it is not one of this enum's statements, or is not in the
     /// form that the server logs.
-    pub fn read(text: &[u8]) -> Option<Self> {
+    pub(crate) fn read(text: &[u8]) -> Option<Self> {
         let after = |verb: &str| {
             let (start, rest) = text.split_at_checked(verb.len())?;
             start.eq_ignore_ascii_case(verb.as_bytes()).then_some(rest)
@@ -95,7 +95,7 @@ impl XaStatement {
 }
 
 /// Parses an XA_PREPARE event. Returns whether it represents XA COMMIT … ONE PHASE, and its XID; `None` if the event is damaged.
-pub fn prepare_event(body: &[u8]) -> Option<(bool, Xid)> {
+pub(crate) fn prepare_event(body: &[u8]) -> Option<(bool, Xid)> {
     let mut cursor = ByteCursor::new(body);
     let is_one_phase = cursor.uint(1)? != 0;
     let format = u32::try_from(cursor.uint(4)?).ok()?;

@@ -30,14 +30,14 @@ const PROBES_PER_BATCH: u32 = 1000;
 
 /// Detects sessions that wait for a table, using a second connection that is opened on the first slow read.
 #[derive(Debug)]
-pub struct BlockingMonitor {
+pub(crate) struct BlockingMonitor {
     spec: DatabaseSpec,
     session: Option<Session>,
     was_killed: bool,
 }
 
 impl BlockingMonitor {
-    pub fn new(spec: &DatabaseSpec) -> Self {
+    pub(crate) fn new(spec: &DatabaseSpec) -> Self {
         Self {
             spec: spec.clone(),
             session: None,
@@ -49,7 +49,7 @@ impl BlockingMonitor {
     ///
     /// # Errors
     /// A second connection cannot be opened, so waiting sessions cannot be detected.
-    pub async fn kill_if_blocking(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
+    pub(crate) async fn kill_if_blocking(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
         loop {
             sleep(PROBE_INTERVAL).await;
             // Take the session out of `self` during the probe. If the probe is cancelled midway, the connection is unusable and
@@ -70,7 +70,7 @@ impl BlockingMonitor {
     }
 
     /// Whether the connection of the last read was killed or is about to be, even if the read finished first.
-    pub fn take_killed(&mut self) -> bool {
+    pub(crate) fn take_killed(&mut self) -> bool {
         std::mem::take(&mut self.was_killed)
     }
 }
@@ -81,14 +81,14 @@ impl BlockingMonitor {
 /// batch. Unless this peer responds within a second, the server then closes that session. A second session waits for the user
 /// lock, and kills the read.
 #[derive(Debug)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     probing: Session,
     _killing: Session,
 }
 
 impl Watchdog {
     /// Watches the connection `reading`. `await_blocked` must be called within a second.
-    pub async fn arm(mut probing: Session, mut killing: Session, reading: u32) -> Result<Self, Error> {
+    pub(crate) async fn arm(mut probing: Session, mut killing: Session, reading: u32) -> Result<Self, Error> {
         let lock = format!("'peer_scan_{reading}'");
         let sql = format!("DO GET_LOCK({lock}, 0); SET SESSION wait_timeout = 1");
         probing.execute(sql).await?;
@@ -103,7 +103,7 @@ impl Watchdog {
     }
 
     /// The connection to kill when the read has ended.
-    pub fn connection_id(&self) -> u32 {
+    pub(crate) fn connection_id(&self) -> u32 {
         self.probing.connection_id()
     }
 
@@ -111,7 +111,7 @@ impl Watchdog {
     ///
     /// # Errors
     /// The connection failed, so the server has killed the read.
-    pub async fn await_blocked(&mut self, table: &TableName) -> Result<(), Error> {
+    pub(crate) async fn await_blocked(&mut self, table: &TableName) -> Result<(), Error> {
         let step = format!("DO SLEEP({}); {}", PROBE_INTERVAL.as_secs_f32(), probe(&self.probing, table));
         let batch = vec![step; PROBES_PER_BATCH as usize].join("; ");
         loop {
@@ -151,7 +151,7 @@ async fn is_free(session: &mut Session, table: &TableName) -> Result<bool, Error
 ///
 /// # Errors
 /// The connection that sends the KILL failed.
-pub async fn kill(session: &mut Session, connection: u32) -> Result<(), Error> {
+pub(crate) async fn kill(session: &mut Session, connection: u32) -> Result<(), Error> {
     match session.execute(format!("KILL {connection}")).await {
         Err(error) if error.is_connection_gone() => Err(error),
         Ok(_) | Err(_) => Ok(()),

@@ -8,20 +8,17 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, ServerError, Value};
-use peer_replication::copy::table_copy::{ReadRows, ScanPiece, ScanView};
+use peer_replication::copy::{ReadRows, ScanPiece, ScanView};
+use peer_replication::job::ThreadLimit;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::spec::ThreadLimit;
 use peer_replication::redactable;
-use peer_replication::stream::binlog_position::BinlogPosition;
-use peer_replication::stream::position::Position;
-use peer_replication::verify::request::query_timeout;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_replication::stream::{BinlogPosition, Position};
+use peer_replication::verify::query_timeout;
+use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::row::auto_increment::counter_column;
-use peer_schema::row::change::Key;
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::{RowKey, TableSchema};
-use peer_schema::table::transform::ColumnRole;
+use peer_schema::row::{Key, Row};
+use peer_schema::table::{ColumnRole, RowKey, TableSchema};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -157,7 +154,7 @@ impl ChunkReader {
     ///
     /// # Errors
     /// Same as `bound`.
-    pub async fn bound_before(
+    pub(crate) async fn bound_before(
         &mut self,
         table: &TableSchema,
         low: Option<&Key>,
@@ -233,7 +230,7 @@ impl ChunkReader {
         &mut self.session
     }
 
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.session.close().await;
     }
 
@@ -243,7 +240,7 @@ impl ChunkReader {
     /// # Errors
     /// The query failed, or one of its expressions exceeded `max_allowed_packet`. The server only warns about that, and continues
     /// with NULL, which would make different rows look equal.
-    pub async fn query(&mut self, table: &TableSchema, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
+    pub(crate) async fn query(&mut self, table: &TableSchema, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
         const RESULT_TOO_LARGE: u16 = 1301;
         const HIDDEN_WARNING: &str = "a result may have been truncated; set max_error_count above 0 to reveal the warning";
         let asking = async |conn: &mut Conn| {
@@ -316,7 +313,7 @@ impl ChunkReader {
     }
 
     /// Runs a query whose columns are those of `canonical::select_list`.
-    pub async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
+    pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let collect = |row: Row, _: &[Value]| {
@@ -333,7 +330,7 @@ impl ChunkReader {
 
     /// Like `select`, but passes each row and its selected values to `visit` until it returns false. Returns false if the query must
     /// be repeated.
-    pub async fn scan(
+    pub(crate) async fn scan(
         &mut self,
         table: &TableSchema,
         sql: String,
@@ -500,7 +497,7 @@ pub(super) async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
 
 /// Returns the table name with `FORCE INDEX` on its key, because another index could return values that compare as equal in a
 /// different order.
-pub fn force_index(table: &TableSchema, key: &RowKey) -> String {
+pub(crate) fn force_index(table: &TableSchema, key: &RowKey) -> String {
     format!(
         "{} FORCE INDEX ({})",
         quote::table(&table.name),
@@ -510,7 +507,7 @@ pub fn force_index(table: &TableSchema, key: &RowKey) -> String {
 
 /// Returns the SQL condition that selects the replicated rows. The stream uses the same filter, so the copy and the stream select
 /// the same rows.
-pub fn filter_sql(table: &TableSchema) -> Result<String, Error> {
+pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
         return Ok("TRUE".into());
     };

@@ -8,11 +8,10 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use peer_replication::job::database::DatabaseSpec;
-use peer_schema::filter::input::set_text;
-use peer_schema::filter::row_filter::RowFilter;
+use peer_schema::filter::{RowFilter, set_text};
 use peer_schema::quote;
-use peer_schema::row::value::Value;
-use peer_schema::table::schema::{Column, ColumnKind, SchemaId};
+use peer_schema::row::Value;
+use peer_schema::table::{Column, ColumnKind, SchemaId};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -83,7 +82,7 @@ impl FilterOracle {
         Ok(())
     }
 
-    pub fn close_idle(&mut self) {
+    pub(crate) fn close_idle(&mut self) {
         session::close_if_idle(&mut self.session);
     }
 

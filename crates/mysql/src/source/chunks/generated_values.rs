@@ -10,9 +10,8 @@ use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use peer_schema::quote::identifier;
-use peer_schema::row::layout::{Row, RowLayout};
-use peer_schema::table::recomputation::add_inputs;
-use peer_schema::table::schema::{ColumnKind, TableSchema};
+use peer_schema::row::{Row, RowLayout};
+use peer_schema::table::{ColumnKind, TableSchema, add_inputs};
 
 use crate::canonical::encode_value;
 use crate::error::Error;
@@ -25,7 +24,12 @@ const STATEMENT_BYTES: usize = 256 << 10;
 ///
 /// # Errors
 /// A row does not match the table's definition, or the query failed.
-pub async fn fill(oracle: &mut FilterOracle, table: &TableSchema, wanted: &[usize], rows: Vec<&mut Row>) -> Result<(), Error> {
+pub(crate) async fn fill(
+    oracle: &mut FilterOracle,
+    table: &TableSchema,
+    wanted: &[usize],
+    rows: Vec<&mut Row>,
+) -> Result<(), Error> {
     let bad_row = |error| Error::bad_row(&table.name, error);
     let (layout, mut rows) = (RowLayout::new(table), rows.into_iter().peekable());
     let mut inputs = BTreeSet::new();

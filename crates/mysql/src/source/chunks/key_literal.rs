@@ -4,9 +4,9 @@
 //! in UTC and allow zero dates. To write rows, use `sink::rows::literal` instead.
 
 use peer_schema::quote;
-use peer_schema::row::value::Value;
+use peer_schema::row::Value;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::Column;
+use peer_schema::table::Column;
 
 use crate::error::Error;
 
@@ -14,7 +14,7 @@ use crate::error::Error;
 ///
 /// # Errors
 /// The bytes are not a valid value of the column, or its type cannot be part of a key.
-pub fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Result<String, Error> {
+pub(crate) fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Result<String, Error> {
     let bad = |reason: String| Error::bad_row(table, format!("key column `{}`: {reason}", column.name));
     let value = Value::decode(&column.kind, bytes).map_err(|error| bad(error.to_string()))?;
     Ok(match value {
@@ -54,7 +54,7 @@ pub(super) fn text(column: &Column, bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::table::schema::ColumnKind;
+    use peer_schema::table::ColumnKind;
 
     use super::*;
 

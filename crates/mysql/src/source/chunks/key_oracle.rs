@@ -6,16 +6,14 @@
 
 use std::collections::HashMap;
 
-use peer_replication::copy::copy_state::KeyComparison;
-use peer_replication::copy::table_copy::BoundaryOrder;
+use peer_replication::copy::{BoundaryOrder, KeyComparison};
 use peer_replication::job::database::DatabaseSpec;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::data_type::DataType;
+use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
+use peer_schema::row::Key;
 use peer_schema::row::key::{KeyOrder, compare};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::{ColumnKind, TableSchema};
+use peer_schema::table::{ColumnKind, TableSchema};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -33,7 +31,7 @@ const ANSWERS_MAX: usize = 100_000;
 
 /// Cached key comparisons from one server for one job's tables.
 #[derive(Debug, Default)]
-pub struct KeyOrderCache {
+pub(crate) struct KeyOrderCache {
     by_table: HashMap<TableName, HashMap<(Key, Key), bool>>,
     count: usize,
     /// Whether the server has a UUID type. If so, a 16-byte key may be a UUID, which sorts by its timestamp instead of its bytes.
@@ -79,7 +77,7 @@ impl BoundaryOrder for KeyOrderCache {
 
 /// Compares keys on the server. It connects on first use, because most jobs never need it.
 #[derive(Debug)]
-pub struct KeyOracle {
+pub(crate) struct KeyOracle {
     spec: DatabaseSpec,
     session: Option<Session>,
     answers: KeyOrderCache,
@@ -89,7 +87,7 @@ pub struct KeyOracle {
 }
 
 impl KeyOracle {
-    pub fn new(spec: DatabaseSpec) -> Self {
+    pub(crate) fn new(spec: DatabaseSpec) -> Self {
         Self {
             spec,
             session: None,
@@ -98,17 +96,17 @@ impl KeyOracle {
         }
     }
 
-    pub fn set_flavor(&mut self, flavor: Flavor) {
+    pub(crate) fn set_flavor(&mut self, flavor: Flavor) {
         self.answers.has_uuid_type = flavor.has_uuid_type();
     }
 
     /// Returns the cached key order, which covers all comparisons passed to the last call of `compare`.
-    pub fn answers(&self) -> &KeyOrderCache {
+    pub(crate) fn answers(&self) -> &KeyOrderCache {
         &self.answers
     }
 
     /// Whether only the server can order this table's keys.
-    pub fn is_needed(&self, table: &TableSchema) -> bool {
+    pub(crate) fn is_needed(&self, table: &TableSchema) -> bool {
         self.answers.order_of(table) == KeyOrder::Server
     }
 
@@ -117,7 +115,7 @@ impl KeyOracle {
     ///
     /// # Errors
     /// The server cannot be reached, or a key does not match its table's definition.
-    pub async fn compare<'a>(
+    pub(crate) async fn compare<'a>(
         &mut self,
         questions: &[KeyComparison],
         table_of: impl Fn(&KeyComparison) -> &'a TableSchema,
@@ -163,7 +161,7 @@ impl KeyOracle {
         Ok(())
     }
 
-    pub fn close_idle(&mut self) {
+    pub(crate) fn close_idle(&mut self) {
         session::close_if_idle(&mut self.session);
     }
 

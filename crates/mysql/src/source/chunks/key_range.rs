@@ -7,8 +7,8 @@ use std::ops::Range;
 
 use itertools::{Itertools, izip};
 use peer_schema::quote;
-use peer_schema::row::change::Key;
-use peer_schema::table::schema::{ColumnKind, RowKey, TableSchema};
+use peer_schema::row::Key;
+use peer_schema::table::{ColumnKind, RowKey, TableSchema};
 
 use crate::error::Error;
 use crate::source::chunks::key_literal::literal;
@@ -52,7 +52,7 @@ impl RangeColumn<'_> {
 }
 
 /// The key's columns, quoted, in key order.
-pub fn columns(table: &TableSchema, key: &RowKey) -> Vec<String> {
+pub(crate) fn columns(table: &TableSchema, key: &RowKey) -> Vec<String> {
     key.columns
         .iter()
         .map(|at| quote::identifier(&table.columns[*at].name))
@@ -76,7 +76,7 @@ fn comparands(table: &TableSchema, key: &RowKey) -> Vec<String> {
 ///
 /// # Errors
 /// The key does not match the table's definition.
-pub fn literals(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<String>, Error> {
+pub(crate) fn literals(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<String>, Error> {
     if key.columns.len() != values.0.len() {
         return Err(Error::BadRow {
             table: table.name.to_string(),
@@ -104,7 +104,7 @@ pub fn condition(table: &TableSchema, key: &RowKey, low: Option<&Key>, high: Opt
 /// Returns the conditions with which to search a range that may be most of the table, each with its `fixed_columns`. A later one is
 /// needed only if the earlier one has too few rows. They may omit rows with ENUM or SET values that `table` does not define, as a
 /// wider column on a target can have.
-pub fn search_conditions(
+pub(crate) fn search_conditions(
     table: &TableSchema,
     key: &RowKey,
     low: Option<&Key>,
@@ -124,7 +124,7 @@ pub fn search_conditions(
 }
 
 /// Returns the condition that the key's columns at the positions `part` have these values.
-pub fn equalities(table: &TableSchema, key: &RowKey, values: &Key, part: Range<usize>) -> Result<String, Error> {
+pub(crate) fn equalities(table: &TableSchema, key: &RowKey, values: &Key, part: Range<usize>) -> Result<String, Error> {
     Ok(key_values(table, key, values)?[part]
         .iter()
         .map(|value| &value.equality)
@@ -146,7 +146,7 @@ fn key_values(table: &TableSchema, key: &RowKey, values: &Key) -> Result<Vec<Key
 }
 
 /// Splits the positions of the key's columns into runs that the index sorts in one direction.
-pub fn runs(table: &TableSchema, key: &RowKey) -> Vec<Range<usize>> {
+pub(crate) fn runs(table: &TableSchema, key: &RowKey) -> Vec<Range<usize>> {
     let parts = table.definition.index(&key.index).map_or(&[][..], |index| &index.parts);
     let is_descending = |at: usize| parts.get(at).is_some_and(|part| part.is_descending);
     let turns = (1..key.columns.len()).filter(|at| is_descending(*at) != is_descending(at - 1));
@@ -156,7 +156,7 @@ pub fn runs(table: &TableSchema, key: &RowKey) -> Vec<Range<usize>> {
 
 /// Returns the number of leading key columns that have the same value in all rows of a range. They must be omitted from ORDER BY: the
 /// server does not recognize an ENUM that is compared with a number as constant, and would sort the range.
-pub fn fixed_columns(key: &RowKey, low: Option<&Key>, high: Option<&Key>) -> usize {
+pub(crate) fn fixed_columns(key: &RowKey, low: Option<&Key>, high: Option<&Key>) -> usize {
     let pairs = low.zip(high).into_iter().flat_map(|(low, high)| low.0.iter().zip(&high.0));
     pairs
         .take(key.columns.len() - 1)

@@ -1,10 +1,14 @@
 //! Reading tables in ranges of keys, for the copy.
 
-pub mod blocking_monitor;
-pub mod chunk_reader;
-pub mod filter_oracle;
-pub mod generated_values;
-pub mod key_literal;
-pub mod key_oracle;
+mod blocking_monitor;
+pub(crate) mod chunk_reader;
+pub(crate) mod filter_oracle;
+pub(crate) mod generated_values;
+pub(crate) mod key_literal;
+pub(crate) mod key_oracle;
 pub mod key_range;
-pub mod scan;
+pub(crate) mod scan;
+
+pub use chunk_reader::{ChunkReader, KeyRange, ReadOutcome, Selected};
+pub use filter_oracle::{Constants, FilterOracle, FilterQuery};
+pub use scan::ScanRequest;

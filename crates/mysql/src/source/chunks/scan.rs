@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer_replication::copy::chunk_size::TARGET_BYTES;
-use peer_replication::copy::table_copy::{ScanPiece, ScanView};
+use peer_replication::copy::{ScanPiece, ScanView, TARGET_BYTES};
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::stream::position::Position;
+use peer_replication::stream::Position;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::mpsc;
 use tracing::warn;
 

@@ -8,16 +8,14 @@ use std::ops::Range;
 
 use data_encoding::HEXLOWER;
 use peer_flow::error::FlowError;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::verify::report::{ColumnDifference, ListedDifference, Repair};
-use peer_replication::verify::request::{KEYS_MAX, RowsRequest, RowsResponse};
-use peer_replication::verify::suspects::{DifferenceKind, RowDifference};
+use peer_replication::diagnostic::Disposition;
+use peer_replication::verify::{
+    ColumnDifference, DifferenceKind, KEYS_MAX, ListedDifference, Repair, RowDifference, RowsRequest, RowsResponse,
+};
 use peer_schema::json::stored_text;
-use peer_schema::row::change::Key;
 use peer_schema::row::key::key_of;
-use peer_schema::row::layout::{Row, RowLayout};
-use peer_schema::row::value::Value;
-use peer_schema::table::schema::{Column, TableSchema};
+use peer_schema::row::{Key, Row, RowLayout, Value};
+use peer_schema::table::{Column, TableSchema};
 
 use crate::error::Error;
 use crate::source::chunks::key_literal;

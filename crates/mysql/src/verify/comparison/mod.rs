@@ -7,7 +7,9 @@
 //!
 //! Ranges require that both servers sort the key alike. Otherwise each side lists its keys, and the other side looks them up.
 
-pub mod differences;
+mod differences;
+
+pub use differences::key_text;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,27 +19,25 @@ use futures_util::future::{self, BoxFuture, FutureExt};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use itertools::Itertools;
 use peer_flow::error::FlowError;
-use peer_flow::sink::verify_feed::Applied;
-use peer_replication::diagnostic::disposition::Disposition;
-use peer_replication::diagnostic::error_code::ErrorCode;
+use peer_flow::sink::Applied;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::redactable;
-use peer_replication::stream::transaction_set::TransactionSet;
-use peer_replication::verify::outline;
-use peer_replication::verify::report::{ExtraRows, ListedDifference, TableResult, VerifyReport};
-use peer_replication::verify::request::{KEYS_MAX, ROWS_MAX, RowDigest, RowsRequest, RowsResponse};
-use peer_replication::verify::suspects::{DifferenceKind, RowDifference, Suspects};
-use peer_schema::row::change::Key;
+use peer_replication::stream::TransactionSet;
+use peer_replication::verify::{
+    DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, RowDifference, RowDigest, RowsRequest, RowsResponse,
+    Suspects, TableResult, VerifyReport, outline,
+};
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Error;
-use crate::verify::comparison::differences::key_text;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::verify::limits::too_many_differences;
 

@@ -97,7 +97,7 @@ impl RecordSpec {
     /// Whether switching to `other` could change the bytes, partition or topic of any record key. The job's tables are unknown
     /// here, so a changed type mode counts even if no key column has that type. Column lists are ignored, because they must
     /// remain editable for renamed columns and new tables.
-    pub fn changes_keys(&self, other: &Self) -> bool {
+    pub(crate) fn changes_keys(&self, other: &Self) -> bool {
         let settings = [self, other].map(|spec| {
             (
                 (spec.format, &spec.topic_prefix, &spec.topic),

@@ -32,7 +32,7 @@ impl TopicTemplate {
     }
 
     /// Returns the prefix that the topics of all tables share.
-    pub fn common_prefix(&self, prefix: &str) -> String {
+    pub(crate) fn common_prefix(&self, prefix: &str) -> String {
         self.0.replace("{prefix}", prefix).chars().take_while(|c| *c != '{').collect()
     }
 

@@ -10,7 +10,7 @@ use crate::filter::value_type::ValueType;
 use crate::row::temporal::DateTimeValue;
 
 /// Evaluates a function call. Returns `Val::Unknown` if the server must evaluate it.
-pub fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {
+pub(crate) fn call<'a>(name: &str, arguments: &'a [Expr], row: FilterRow<'_, 'a>) -> Val<'a> {
     match (name, arguments) {
         ("IF", [condition, one, other]) => {
             let form = ValueType::common_type([one, other].into_iter(), row.forms);

@@ -19,7 +19,7 @@ use crate::row::temporal::DateTimeValue;
 const EXACT_IN_DOUBLE: u128 = 1 << 53;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truth {
+pub(crate) enum Truth {
     True,
     False,
     /// SQL NULL: neither the condition nor its negation is true.
@@ -30,7 +30,7 @@ pub enum Truth {
 
 /// The value of a column or a subexpression.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Val<'a> {
+pub(crate) enum Val<'a> {
     Null,
     Exact(Exact),
     /// FLOAT or DOUBLE.
@@ -51,7 +51,7 @@ pub enum Val<'a> {
 
 /// A row's values, and the static types of its columns.
 #[derive(Clone, Copy, Debug)]
-pub struct FilterRow<'r, 'a> {
+pub(crate) struct FilterRow<'r, 'a> {
     /// The value of each column that the filter references.
     pub values: &'r [Val<'a>],
     /// The static type of each column in `values`.
@@ -94,11 +94,11 @@ impl Truth {
     }
 }
 
-pub fn integer(value: i128) -> Val<'static> {
+pub(crate) fn integer(value: i128) -> Val<'static> {
     Val::Exact(Exact::integer(value, false))
 }
 
-pub fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
+pub(crate) fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
     match expr {
         Expr::And(parts) => parts.iter().fold(Truth::True, |all, part| all.and(truth(part, row))),
         Expr::Or(parts) => parts.iter().fold(Truth::False, |any, part| any.or(truth(part, row))),
@@ -143,13 +143,13 @@ pub fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
 
 /// Whether the values include an unsigned number above `i64::MAX`, or mix unsigned and negative numbers. Such values are left to
 /// the server, because in `IN` and `BETWEEN` it sometimes treats -1 as equal to 18446744073709551615.
-pub fn is_signed_and_unsigned(values: &[Val<'_>]) -> bool {
+pub(crate) fn is_signed_and_unsigned(values: &[Val<'_>]) -> bool {
     let any = |is: fn(&Exact) -> bool| values.iter().any(|value| matches!(value, Val::Exact(number) if is(number)));
     let is_large = any(|number| number.is_unsigned && number.mantissa > i128::from(i64::MAX));
     is_large || (any(|number| number.is_unsigned) && any(|number| number.mantissa < 0))
 }
 
-pub fn value<'a>(expr: &'a Expr, row: FilterRow<'_, 'a>) -> Val<'a> {
+pub(crate) fn value<'a>(expr: &'a Expr, row: FilterRow<'_, 'a>) -> Val<'a> {
     match expr {
         Expr::Column(at) => row.values[*at].clone(),
         Expr::Null => Val::Null,
@@ -219,7 +219,7 @@ fn matches_arm(subject: Option<&Expr>, when: &Expr, row: FilterRow<'_, '_>) -> T
 }
 
 /// Evaluates the branch that a conditional expression selected. `form` is the common type of all branches.
-pub fn evaluate_branch<'a>(part: &'a Expr, form: ValueType, row: FilterRow<'_, 'a>) -> Val<'a> {
+pub(crate) fn evaluate_branch<'a>(part: &'a Expr, form: ValueType, row: FilterRow<'_, 'a>) -> Val<'a> {
     match (form, value(part, row)) {
         (ValueType::Null | ValueType::Integer | ValueType::Literal(_) | ValueType::Date | ValueType::Time, found) => found,
         (ValueType::Text(collation, is_utf8), Val::Literal(text)) => Val::Text(text.as_bytes().into(), collation, is_utf8),
@@ -229,7 +229,7 @@ pub fn evaluate_branch<'a>(part: &'a Expr, form: ValueType, row: FilterRow<'_, '
     }
 }
 
-pub fn compare(op: Comparison, a: &Val<'_>, b: &Val<'_>) -> Truth {
+pub(crate) fn compare(op: Comparison, a: &Val<'_>, b: &Val<'_>) -> Truth {
     let verdict = match (a, b) {
         (Val::Unknown, _) | (_, Val::Unknown) => return Truth::Unknown,
         (Val::Null, Val::Null) if op == Comparison::NullSafeEqual => return Truth::True,
@@ -320,7 +320,7 @@ fn double(number: &Exact) -> Option<f64> {
     is_sure.then(|| number.to_string().parse().ok())?
 }
 
-pub fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'static> {
+pub(crate) fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'static> {
     let (a, b) = match (a, b) {
         (Val::Unknown, _) | (_, Val::Unknown) => return Val::Unknown,
         (Val::Null, _) | (_, Val::Null) => return Val::Null,
@@ -356,7 +356,7 @@ pub fn arithmetic(op: Arithmetic, a: &Val<'_>, b: &Val<'_>) -> Val<'static> {
 }
 
 /// Returns the value as a number that supports exact arithmetic, if it is one.
-pub fn exact(value: &Val<'_>) -> Option<Exact> {
+pub(crate) fn exact(value: &Val<'_>) -> Option<Exact> {
     match value {
         Val::Exact(number) => Some(*number),
         Val::Year(year) => Some(Exact::integer(i128::from(*year), true)),

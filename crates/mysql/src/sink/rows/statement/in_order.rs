@@ -9,14 +9,12 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use peer_replication::apply::conflict::RowCheck;
+use peer_replication::apply::RowCheck;
 use peer_schema::json::diff::{self, JsonOperation};
 use peer_schema::quote;
-use peer_schema::row::change::Change;
-use peer_schema::row::error::ValueError;
 use peer_schema::row::image::{JSON_CHANGES, PartialRow};
-use peer_schema::row::layout::Row;
-use peer_schema::table::schema::ColumnKind;
+use peer_schema::row::{Change, Row, ValueError};
+use peer_schema::table::ColumnKind;
 
 use crate::error::Error;
 use crate::sink::rows::literal;
@@ -26,7 +24,7 @@ use crate::sink::rows::statement_template::with_ignore;
 
 impl TableSql {
     /// Appends the statements for one change.
-    pub fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
+    pub(crate) fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         match change {
             Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
             Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.row_condition(before, check)?)?),
@@ -47,7 +45,7 @@ impl TableSql {
 
     /// Applies a change with partial images. Deletes the row if there is no after image, and otherwise sets the columns in the
     /// after image.
-    pub fn partial(
+    pub(crate) fn partial(
         &self,
         before: &PartialRow,
         after: Option<&PartialRow>,
@@ -72,7 +70,7 @@ impl TableSql {
 
     /// Appends the statements for a folded change. A full after image is written as a delete and an insert, because it may
     /// equal the old row, and an UPDATE would then report no affected row.
-    pub fn folded(
+    pub(crate) fn folded(
         &self,
         before: &PartialRow,
         after: Option<&PartialRow>,
@@ -112,7 +110,7 @@ impl TableSql {
     }
 
     /// Sets every column of one row.
-    pub fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
+    pub(crate) fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
         let set = self.assignments(after)?;
         let row = self.row_condition(before, check)?;
         self.update_one(before, &row, &set, after)
@@ -120,7 +118,7 @@ impl TableSql {
 
     /// Returns the statement that compares a row with the before image of a change. `None` for an insert, and for a keyless
     /// table, where the change itself already matches the row on all columns.
-    pub fn check_image(&self, change: &Change) -> Result<Option<CheckedStatement>, Error> {
+    pub(crate) fn check_image(&self, change: &Change) -> Result<Option<CheckedStatement>, Error> {
         let Some(before) = change.images().0.filter(|_| self.table.schema.key.is_some()) else {
             return Ok(None);
         };
@@ -172,7 +170,7 @@ impl TableSql {
     }
 
     /// Returns the condition that finds a row by its known columns.
-    pub fn image_condition(&self, image: &PartialRow, check: RowCheck) -> Result<String, Error> {
+    pub(crate) fn image_condition(&self, image: &PartialRow, check: RowCheck) -> Result<String, Error> {
         if self.table.schema.key.is_none() || check == RowCheck::Key {
             return self.row_condition(&image.row, check);
         }
@@ -259,10 +257,10 @@ impl TableSql {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::apply::group_tables::GroupTable;
+    use peer_replication::apply::GroupTable;
     use peer_schema::fixtures::table_of;
-    use peer_schema::row::layout::RowLayout;
-    use peer_schema::table::schema::{SchemaId, TableSchema};
+    use peer_schema::row::RowLayout;
+    use peer_schema::table::{SchemaId, TableSchema};
 
     use super::*;
 

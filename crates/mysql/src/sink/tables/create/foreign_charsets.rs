@@ -4,11 +4,9 @@
 //! matching columns and then altered. If the owner crashes between the two steps, a column keeps the wrong character set, and the
 //! next owner detects that.
 
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::change::TableChange;
-use peer_schema::definition::intent::ChangeIntent;
+use peer_schema::definition::{ChangeIntent, TableChange, TableDefinition};
 use peer_schema::sql::name::{TableName, is_same_name};
-use peer_schema::table::schema::TableSchema;
+use peer_schema::table::TableSchema;
 
 use crate::error::Error;
 use crate::session::Session;

@@ -4,20 +4,17 @@
 //! existing table is compared only by its columns and key, because whoever created it may have omitted features that this server
 //! does not support.
 
-pub mod foreign_charsets;
+mod foreign_charsets;
 
 use peer_replication::check::finding::Severity;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::spec::ExistingTable;
-use peer_replication::stream::progress::ExistingRowsAction;
-use peer_schema::definition::TableDefinition;
-use peer_schema::definition::server::ServerVersion;
-use peer_schema::definition::translate::for_target;
+use peer_replication::job::ExistingTable;
+use peer_replication::stream::ExistingRowsAction;
+use peer_schema::definition::{ServerVersion, TableDefinition, for_target};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::compatibility;
-use peer_schema::table::schema::{Column, TableSchema};
 use peer_schema::table::target_table::staging_name;
+use peer_schema::table::{Column, TableSchema, compatibility};
 use tracing::warn;
 
 use crate::error::Error;
@@ -32,11 +29,11 @@ use crate::storage_engine::non_innodb_engine;
 const SCHEMA_DENIED: u16 = 1044;
 
 /// Error code when another table in the schema has a check of the same name, which MariaDB allows and MySQL does not.
-pub const CHECK_NAME_TAKEN: u16 = 3822;
+pub(crate) const CHECK_NAME_TAKEN: u16 = 3822;
 
 /// The required contents of a target table before the job starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Content {
+pub(crate) enum Content {
     /// The table will be copied, so it must be empty.
     Empty,
     /// The table may have any rows, because it is not copied or because other writers share it.
@@ -47,7 +44,7 @@ pub enum Content {
 
 /// Ensures that the table exists, with the source's columns and the required content. Returns whether the table was created.
 /// `present` lists the existing tables, as in `create_table`.
-pub async fn ensure(
+pub(crate) async fn ensure(
     session: &mut Session,
     table: &TableSchema,
     present: &[TableSchema],
@@ -75,7 +72,7 @@ pub async fn ensure(
 }
 
 /// Checks that an existing table can store the source's rows and repeat its cascades.
-pub async fn require_suitable(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+pub(crate) async fn require_suitable(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
     require_innodb(session, &table.name).await?;
     compare(session, table).await?;
     require_foreign_keys(session, table).await
@@ -83,7 +80,11 @@ pub async fn require_suitable(session: &mut Session, table: &TableSchema) -> Res
 
 /// Returns how a table's existing rows are handled before its copy. Returns `ExistingRowsAction::None` if the table is missing or if the job
 /// does not allow existing rows. An empty table also gives `ExistingRowsAction::None`, unless the job is configured to drop existing tables.
-pub async fn old_rows(session: &mut Session, table: &TableSchema, existing: ExistingTable) -> Result<ExistingRowsAction, Error> {
+pub(crate) async fn old_rows(
+    session: &mut Session,
+    table: &TableSchema,
+    existing: ExistingTable,
+) -> Result<ExistingRowsAction, Error> {
     let name = &table.name;
     if existing == ExistingTable::Empty || !table_exists(session, name).await? {
         return Ok(ExistingRowsAction::None);
@@ -111,7 +112,7 @@ pub async fn old_rows(session: &mut Session, table: &TableSchema, existing: Exis
 }
 
 /// Creates an empty target table. `present` lists the existing tables, which may be its foreign key parents or children.
-pub async fn create_table(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn create_table(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
     // If a parent table has a staging table, reference the staging table, because the live parent may still have an older
     // definition.
     let staged =
@@ -138,12 +139,12 @@ pub(super) async fn run_create(session: &mut Session, name: &TableName, definiti
 }
 
 /// Returns the definition that a target table has on this server. `table` is the result of `TableSchema::on_target`.
-pub fn translated(table: &TableSchema, server: ServerVersion) -> TableDefinition {
+pub(crate) fn translated(table: &TableSchema, server: ServerVersion) -> TableDefinition {
     for_target(&table.definition, &table.name.table, server).table
 }
 
 /// Fails if the table has a feature for which the server has no equivalent.
-pub fn require_features(table: &TableSchema, server: ServerVersion) -> Result<(), Error> {
+pub(crate) fn require_features(table: &TableSchema, server: ServerVersion) -> Result<(), Error> {
     let missing = for_target(&table.definition, &table.name.table, server).missing;
     if missing.is_empty() {
         return Ok(());
@@ -196,7 +197,7 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
 }
 
 /// Refuses an existing table whose rows would not commit and roll back together with the job's progress.
-pub async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), Error> {
+pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), Error> {
     let Some(engine) = non_innodb_engine(session, name).await? else {
         return Ok(());
     };
@@ -208,12 +209,12 @@ pub async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(
     })
 }
 
-pub async fn has_rows(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+pub(crate) async fn has_rows(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     session.exists(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await
 }
 
 /// Fails if the table exists and has rows.
-pub async fn require_empty(session: &mut Session, name: &TableName) -> Result<(), Error> {
+pub(crate) async fn require_empty(session: &mut Session, name: &TableName) -> Result<(), Error> {
     if !table_exists(session, name).await? || !has_rows(session, name).await? {
         return Ok(());
     }
@@ -231,7 +232,7 @@ pub async fn require_empty(session: &mut Session, name: &TableName) -> Result<()
 
 /// Checks that source and target are different servers. Otherwise each table would be its own target, and every change would
 /// loop.
-pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
+pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
     let finding = preflight::check_pair(source_uuid, target_uuid);
     if finding.severity != Severity::Fail {
         return Ok(());
@@ -242,7 +243,7 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
 /// Drops a table if it exists. Other DDL statements carry their origin in a comment, but the server removes comments when it logs
 /// `DROP TABLE`. The origin is therefore encoded in the names of empty marker tables that the same statement drops
 /// (docs/algorithms/two-way.md#ddl).
-pub async fn drop_table(session: &mut Session, meta: &Meta, name: &TableName) -> Result<(), Error> {
+pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableName) -> Result<(), Error> {
     let mut names = vec![quote::table(name)];
     for marker in session.origin().marker_tables(session.connection_id()) {
         let marker = meta.table(&marker);
@@ -283,7 +284,7 @@ pub async fn ensure_schema(session: &mut Session, schema: &str, collation: Optio
 
 /// Sets the default collation of an existing schema. If the account has only table privileges, the schema is left unchanged; the
 /// job's tables do not depend on its default.
-pub async fn set_collation(session: &mut Session, schema: &str, collation: &str) -> Result<(), Error> {
+pub(crate) async fn set_collation(session: &mut Session, schema: &str, collation: &str) -> Result<(), Error> {
     let sql = format!(
         "ALTER SCHEMA {} COLLATE {}",
         quote::identifier(schema),
@@ -312,7 +313,7 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
 }
 
 /// Returns how an existing table differs from what the job needs; empty if it can be used.
-pub async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
+pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
     let found = inspect::definition(session, &table.name).await?.unwrap_or_default();
     let wanted = session.flavor().stored_columns(&table.columns);
     let mut mismatches = compatibility::column_differences(&wanted, &Column::all(&found), &found.required_columns());
