@@ -1,6 +1,8 @@
-//! The library behind the `peer` binary, which replicates MySQL changes between sites.
+//! The `peer` program: a cluster that runs replication jobs. What it runs is in `crates/`.
 //!
-//! Each folder is a layer. `docs/ARCHITECTURE.md` describes the layers, and `tests/project/tidy.rs` enforces which may import which.
+//! Peers reach each other through [`transport`], and find each other by [`gossip`]. On each peer, [`actors`] keep the job table and
+//! run the source and sink tasks. An operator's [`commands`] arrive through [`cli`] or [`api`]. See `docs/ARCHITECTURE.md`.
+//!
 //! A module is `pub` only if tests or benchmarks use it, so that the compiler can detect dead code in all others.
 
 #![warn(unreachable_pub)]

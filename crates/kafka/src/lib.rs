@@ -1,6 +1,12 @@
 //! The Kafka sink: writes rows as records, exactly once for `read_committed` consumers (docs/algorithms/kafka.md).
 //!
-//! The sink task calls `target`, and `applier` turns one stream into Kafka transactions. Only `client` uses the client library.
+//! Start at [`target::KafkaTarget`], which implements `peer_flow::sink::Sink`. Each of its Kafka transactions holds both the records
+//! and the job's new position, which goes to a compacted meta topic.
+//!
+//! - [`format`](mod@format) encodes rows in the formats of Debezium, Canal and Maxwell. It does no I/O.
+//! - [`state`] defines the contents of the meta topic, and who may take the job over. It does no I/O either.
+//! - [`client`] is the only module that uses the client library, and [`connection`] gives it this machine's secrets.
+//! - [`check`] is the Kafka part of `peer check`.
 
 #![warn(unreachable_pub)]
 

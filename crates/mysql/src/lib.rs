@@ -1,4 +1,22 @@
-//! Everything that talks to a database.
+//! MySQL and MariaDB as a source and as a sink. This crate talks to the servers; `peer_replication` makes the decisions.
+//!
+//! Follow a row:
+//!
+//! 1. [`source`] reads it from the binary log, or in a chunk of the copy.
+//! 2. [`stages`] merges both into one stream, and applies the job's table rules. Start at [`stages::MysqlSource`].
+//! 3. [`sink`] writes it, in the transaction that also checks the fence and records the job's position. Start at [`sink::Target`].
+//!
+//! | Command | Module |
+//! |---|---|
+//! | `peer check` | [`preflight`] and [`sink::preflight`] |
+//! | `peer verify` | [`verify`] |
+//! | `peer switch` | [`cutover`] |
+//! | views, programs and accounts for `peer copy` and `peer switch` | [`objects`] |
+//!
+//! All of them use a [`session::Session`]: one connection that is never reconnected, on which every call has a time limit.
+//! [`flavor`] has the differences between servers, and [`error::Error`] says how to react to each failure.
+//!
+//! The large entry points return boxed futures, because an `async fn` is compiled in each crate that awaits it.
 
 #![warn(unreachable_pub)]
 

@@ -1,4 +1,30 @@
-//! replication
+//! The decisions of one replication job. This crate does no I/O, reads no clock and draws no random numbers: its callers supply
+//! the facts, and carry out the results.
+//!
+//! A job is a [`job::JobSpec`]. Its source produces one ordered stream of [`stream::Item`]s, and its sink commits them together
+//! with a [`stream::Progress`]. After a crash, that progress alone says what is left to do:
+//!
+//! ```
+//! use peer_replication::stream::TransactionSet;
+//!
+//! let on_source = TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-120")?;
+//! let on_target = TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-100")?;
+//! assert_eq!(on_source.subtract(&on_target).transactions(), Some(20));
+//! # Ok::<(), peer_replication::stream::PositionError>(())
+//! ```
+//!
+//! | Question | Module |
+//! |---|---|
+//! | May the job start, and which privileges does it need? | [`check`], [`secret`] |
+//! | Which tables, columns and rows does it replicate? | [`scope`] |
+//! | How are copied rows merged with concurrent changes? | [`copy`], and [`resync`] for a table that already has rows |
+//! | What does a schema change mean for the target? | [`ddl`] |
+//! | How are items encoded, and how fast may they be sent? | [`wire`], [`link`] |
+//! | Who may write, and which transactions may be combined or run in parallel? | [`ownership`], [`apply`] |
+//! | Are both sides equal? | [`verify`] |
+//! | May applications move to the target? | [`cutover`] |
+//!
+//! Every error that a user sees has a code from [`diagnostic`]. The algorithms are described in `docs/algorithms`.
 
 #![warn(unreachable_pub)]
 
