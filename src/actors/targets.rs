@@ -3,6 +3,7 @@
 //! Tasks, placement and requests pass a job's sink to this module, and need not know its kind. All other kind-specific code
 //! matches exhaustively on `SinkSpec`, so the compiler points out every place that a new kind must handle.
 
+use async_trait::async_trait;
 use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::error::FlowError;
 use peer_flow::sink::OwnershipStore;
@@ -41,7 +42,7 @@ pub(crate) async fn try_login(login: ServerLogin) -> Option<ConnectFailure> {
         ServerLogin::Mysql(database) => preflight::probe(&database).await,
         ServerLogin::Kafka(sink) if sink.is_stdout => None,
         ServerLogin::Kafka(sink) => {
-            let error = Box::pin(peer_kafka::connection::connect(&sink)).await.err()?;
+            let error = peer_kafka::connection::connect(&sink).await.err()?;
             Some(ConnectFailure {
                 fault: error.fault(),
                 is_refused: error.disposition() == Disposition::Fatal,
@@ -59,7 +60,7 @@ pub(crate) async fn check(question: &CheckRequest, now_us: WallClock<'_>) -> Res
         SinkSpec::Mysql(sink) => check_target(sink, question, now_us).await,
         SinkSpec::Kafka(sink) if sink.is_stdout => Ok(CheckReport::default()),
         SinkSpec::Kafka(sink) => Ok(CheckReport {
-            findings: Box::pin(peer_kafka::check::check(sink, question)).await,
+            findings: peer_kafka::check::check(sink, question).await,
             ..CheckReport::default()
         }),
     }
@@ -90,7 +91,8 @@ macro_rules! of_kind {
         $self.permit().map_err(|error| error.fault())?;
         match $self.0 {
             SinkSpec::Mysql(sink) => Ownership::new(sink).$method($argument).await.map_err(|error| error.fault()),
-            SinkSpec::Kafka(sink) => Box::pin(KafkaOwnership::new(sink).$method($argument))
+            SinkSpec::Kafka(sink) => KafkaOwnership::new(sink)
+                .$method($argument)
                 .await
                 .map_err(|error| error.fault()),
         }
@@ -118,6 +120,7 @@ impl TargetOwnership<'_> {
     }
 }
 
+#[async_trait]
 impl OwnershipStore for TargetOwnership<'_> {
     type Error = Fault;
 

@@ -16,7 +16,7 @@ use crate::commands::{Command, CommandResponse, CommandRunner};
 pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller) -> String {
     let members = runner.run(&Caller::this_peer(), Command::Members(Members)).await;
     let jobs = runner.run(&Caller::this_peer(), Command::Jobs(Jobs)).await;
-    let samples = ScrapeSamples::new();
+    let samples = ScrapeSamples::default();
     samples.add(&BUILD_INFO, &[env!("CARGO_PKG_VERSION")], 1.0);
     if let Ok(CommandResponse::Members(view)) = members {
         for state in MemberStatus::ALL {

@@ -4,7 +4,7 @@ pub(crate) mod attributes;
 pub(crate) mod error;
 pub mod keys;
 pub(crate) mod lateness;
-mod local_member;
+pub(super) mod local_member;
 pub mod membership;
 pub(super) mod runner;
 pub(crate) mod seeds;

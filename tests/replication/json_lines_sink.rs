@@ -6,6 +6,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use async_trait::async_trait;
 use peer::config::job::parse_job;
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
@@ -78,6 +79,7 @@ impl Files {
     }
 }
 
+#[async_trait]
 impl OwnershipStore for Files {
     type Error = FlowError;
 
@@ -225,6 +227,7 @@ impl JsonLines {
     }
 }
 
+#[async_trait]
 impl Sink for JsonLines {
     type Spec = Files;
     type Ownership = Files;

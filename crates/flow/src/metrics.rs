@@ -40,8 +40,8 @@ pub struct ScrapeSeries {
 /// Collects the samples of one scrape.
 pub struct ScrapeSamples(PrometheusRecorder);
 
-impl ScrapeSamples {
-    pub fn new() -> Self {
+impl Default for ScrapeSamples {
+    fn default() -> Self {
         let samples = Self(PrometheusBuilder::new().build_recorder());
         metrics::with_local_recorder(&samples.0, || {
             for series in SCRAPE_GAUGES {
@@ -50,7 +50,9 @@ impl ScrapeSamples {
         });
         samples
     }
+}
 
+impl ScrapeSamples {
     /// `values` has one value for each label of the series.
     pub fn add(&self, series: &ScrapeSeries, values: &[&str], sample: f64) {
         let pairs = series.labels.iter().zip(values);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use peer_flow::login::login_checks::{check_secret, is_loopback};
 use peer_replication::check::finding::{Check, Finding};
 use peer_replication::check::{CheckRequest, TableFacts, overlap};
@@ -23,15 +24,17 @@ use crate::meta_topic;
 use crate::state::fence::FenceRefusal;
 use crate::topics::{self, RequiredTopic};
 
-pub async fn check(sink: &KafkaSink, question: &CheckRequest) -> Vec<Finding> {
-    let mut check = ClusterCheck {
-        sink,
-        question,
-        findings: Vec::new(),
-    };
-    let outcome = check.run().await;
-    check.note(outcome);
-    check.findings
+pub fn check<'a>(sink: &'a KafkaSink, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Finding>> {
+    Box::pin(async move {
+        let mut check = ClusterCheck {
+            sink,
+            question,
+            findings: Vec::new(),
+        };
+        let outcome = check.run().await;
+        check.note(outcome);
+        check.findings
+    })
 }
 
 struct ClusterCheck<'a> {

@@ -2,6 +2,7 @@
 //!
 //! Everything else in `kafka` gets its clients and producers from here.
 
+use futures_util::future::BoxFuture;
 use peer_flow::login::credentials::{Credentials, credentials_of};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use peer_replication::job::kafka::{KafkaSink, SaslMechanism};
@@ -17,23 +18,25 @@ use crate::error::KafkaError;
 ///
 /// # Errors
 /// The secret is not bound to these brokers, or no broker accepts the connection.
-pub async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
-    let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
-    let credentials = credentials(sink)?;
-    let settings = ClientSettings {
-        brokers: sink.brokers().iter().map(address).collect(),
-        tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
-            ca_pem: tls_ca.clone(),
-            verifies: *tls != TlsMode::Required,
-            identity_pem: credentials.client_identity.clone(),
-        }),
-        login: if user.is_empty() {
-            None
-        } else {
-            Some(login(sink, credentials)?)
-        },
-    };
-    Ok(KafkaClient::connect(settings).await?)
+pub fn connect(sink: &KafkaSink) -> BoxFuture<'_, Result<KafkaClient, KafkaError>> {
+    Box::pin(async move {
+        let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
+        let credentials = credentials(sink)?;
+        let settings = ClientSettings {
+            brokers: sink.brokers().iter().map(address).collect(),
+            tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
+                ca_pem: tls_ca.clone(),
+                verifies: *tls != TlsMode::Required,
+                identity_pem: credentials.client_identity.clone(),
+            }),
+            login: if user.is_empty() {
+                None
+            } else {
+                Some(login(sink, credentials)?)
+            },
+        };
+        Ok(KafkaClient::connect(settings).await?)
+    })
 }
 
 pub(crate) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {

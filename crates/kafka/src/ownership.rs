@@ -4,6 +4,7 @@
 //! Called by placement, and for `stop --fence`, `submit --adopt` and `purge`. Each call opens a new connection. Every change
 //! evicts the owner first, and no topic is ever deleted.
 
+use async_trait::async_trait;
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
 use peer_replication::ids::{JobId, JobInstanceId};
@@ -94,6 +95,7 @@ impl KafkaOwnership {
     }
 }
 
+#[async_trait]
 impl OwnershipStore for KafkaOwnership {
     type Error = KafkaError;
 

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
 use peer_replication::check::finding::Finding;
@@ -37,6 +38,7 @@ pub struct KafkaTarget {
     owner: FencedWriter,
 }
 
+#[async_trait]
 impl Sink for KafkaTarget {
     type Spec = KafkaSink;
     type Ownership = KafkaOwnership;

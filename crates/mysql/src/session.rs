@@ -38,7 +38,7 @@ use crate::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, Se
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for an ordinary statement. Row statements wait at most 2 s for a lock (docs/algorithms/fenced-commit.md), so this
 /// mainly limits execution time.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Prepared statements kept per connection; chunk reading uses a handful per table.
 const STATEMENT_CACHE: usize = 128;
 /// The largest packet that MySQL can send. A single row may be this large, and the driver closes the connection if a packet
@@ -67,7 +67,6 @@ pub struct Session {
     server_uuid: String,
     version: String,
     flavor: Flavor,
-    call_limit: Duration,
     /// When the last call of `with_timeout` ended.
     used_at: Instant,
     has_failed: bool,
@@ -126,7 +125,6 @@ impl Session {
             server_uuid: String::new(),
             version: String::new(),
             flavor: Flavor::default(),
-            call_limit: CALL_TIMEOUT,
             used_at: Instant::now(),
             has_failed: false,
             is_gone: false,
@@ -249,7 +247,7 @@ impl Session {
 
     fn execute_text<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<u64, Error>> {
         let sql = self.with_origin(sql.as_bytes());
-        Box::pin(self.with_timeout(self.call_limit, "a statement", async move |conn| {
+        Box::pin(self.with_timeout(CALL_TIMEOUT, "a statement", async move |conn| {
             conn.query_drop(&*sql).await?;
             Ok(conn.affected_rows())
         }))
@@ -298,11 +296,6 @@ impl Session {
         sql.push_str("; PREPARE peer_statement FROM @peer_statement; EXECUTE peer_statement; DEALLOCATE PREPARE peer_statement");
         self.with_timeout(limit, "a schema change", async |conn| conn.query_drop(sql).await)
             .await
-    }
-
-    /// How long `execute`, `rows` and `first` wait for an answer.
-    pub(crate) fn call_limit(&self) -> Duration {
-        self.call_limit
     }
 
     /// Returns all rows of a query. Use it only for results that are known to be small.
@@ -356,7 +349,7 @@ impl Session {
     }
 
     async fn read_rows(&mut self, sql: &str, bytes_max: usize, rows_max: usize) -> Result<Vec<Row>, Error> {
-        let limit = self.call_limit;
+        let limit = CALL_TIMEOUT;
         let answer = self.call(limit, bytes_max.saturating_mul(2), "a query", async |conn| {
             let mut result = conn.query_iter(sql).await?;
             let mut rows = Vec::new();
@@ -468,10 +461,6 @@ impl Session {
         self.used_at.elapsed()
     }
 
-    pub(crate) async fn ping(&mut self) -> Result<(), Error> {
-        self.ping_within(CONNECT_TIMEOUT).await
-    }
-
     pub(crate) async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
         self.with_timeout(limit, "a ping", async |conn| conn.ping().await).await
     }
@@ -498,11 +487,6 @@ impl Session {
 
     pub(crate) fn connection_id(&self) -> u32 {
         self.connection_id
-    }
-
-    /// Sets how long `execute`, `rows` and `first` wait for an answer.
-    pub(crate) fn set_call_limit(&mut self, limit: Duration) {
-        self.call_limit = limit;
     }
 
     /// Closes the connection cleanly, ignoring errors.

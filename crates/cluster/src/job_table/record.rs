@@ -43,7 +43,7 @@ impl From<Dot> for String {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("dot `{found}` is not of the form `actor:counter`")]
-pub(crate) struct DotError {
+pub struct DotError {
     pub found: String,
 }
 

@@ -1,15 +1,15 @@
-//! The interface between the flow and each kind of sink.
+//! The interface between the sink task and each kind of sink.
 //!
-//! `flow` is responsible for delivering items to the sink. The sink decides how to group them, on which connections and in which
-//! form to write them, and how to handle schema changes and indexes. `sink_flow` drives a `Sink`, which `peer_mysql::sink` and `kafka`
-//! implement; the tests add a third that writes lines to a file. The kind is a type parameter, so there is no dynamic dispatch
-//! per row.
+//! The task delivers the items. The sink decides how to group them, on which connections and in which form to write them, and how
+//! to handle schema changes and indexes. `peer_mysql` and `peer_kafka` implement [`Sink`]; the tests add a third sink that writes
+//! lines to a file. One call applies a whole stream, so there is no dynamic dispatch per row.
 
 mod live_limits;
 mod meter;
 mod series;
 mod verify_feed;
 
+use async_trait::async_trait;
 pub use live_limits::LiveLimits;
 pub use meter::{Committed, SinkMeter, StallSource};
 pub use series::task_label;
@@ -38,6 +38,7 @@ pub type ItemReceiver = ByteReceiver<ReceivedItem>;
 
 /// The owner of a job on its target. Only the newest owner can commit. Progress is committed in the same transaction as the rows,
 /// so a crash neither loses nor repeats changes.
+#[async_trait]
 pub trait Sink: Sized + Send {
     type Spec: Send + Sync;
 
@@ -47,20 +48,20 @@ pub trait Sink: Sized + Send {
     fn ownership(spec: &Self::Spec) -> Self::Ownership;
 
     /// Checks whether the target meets this job's requirements. Read-only.
-    fn precheck(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
+    async fn precheck(spec: &Self::Spec, job: &JobSpec) -> Result<Vec<Finding>, FlowError>;
 
     /// Completes when this peer can no longer reach the target, or when the target's address has changed. It works independently
     /// of any operation that the sink is waiting for.
-    fn unreachable(spec: &Self::Spec, meter: &SinkMeter) -> impl Future<Output = FlowError> + Send;
+    async fn unreachable(spec: &Self::Spec, meter: &SinkMeter) -> FlowError;
 
     /// While the flow runs, diagnoses why the target keeps the job waiting, and reports the cause to `meter`.
-    fn diagnose(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
+    async fn diagnose(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> Infallible {
         let _ = (spec, job, meter);
-        std::future::pending()
+        std::future::pending().await
     }
 
     /// Takes over the job: acquires the fence with a new epoch, then reads the progress of earlier owners.
-    fn acquire(spec: &Self::Spec, request: AcquireRequest) -> impl Future<Output = Result<Self, FlowError>> + Send;
+    async fn acquire(spec: &Self::Spec, request: AcquireRequest) -> Result<Self, FlowError>;
 
     fn epoch(&self) -> Epoch;
 
@@ -80,56 +81,54 @@ pub trait Sink: Sized + Send {
     }
 
     /// Records the peer that is about to run the source task, and returns that task's epoch.
-    fn record_source(&mut self, source: &NodeId) -> impl Future<Output = Result<SourceEpoch, FlowError>> + Send;
+    async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError>;
 
     /// Applies items until they end or `stop` is cancelled. A commit in progress is completed; the remaining items will be sent
     /// again.
-    fn apply(
+    async fn apply(
         &mut self,
         job: &ApplyJob,
         items: ItemReceiver,
         report: &SinkReporter,
         stop: &CancellationToken,
-    ) -> impl Future<Output = Result<StreamEnd, FlowError>> + Send;
+    ) -> Result<StreamEnd, FlowError>;
 
     /// Keeps the connections alive while there is no source, and continues work that does not need one.
-    fn idle(&mut self, meter: &SinkMeter) -> impl Future<Output = Result<(), FlowError>> + Send;
+    async fn idle(&mut self, meter: &SinkMeter) -> Result<(), FlowError>;
 
     /// Releases the job, so that the next owner does not have to wait.
-    fn release(self) -> impl Future<Output = Result<(), FlowError>> + Send;
+    async fn release(self) -> Result<(), FlowError>;
 
     /// Closes the connections and leaves the fence as it is.
-    fn close(self) -> impl Future<Output = ()> + Send;
+    async fn close(self);
 }
 
 /// Gives a peer access to the fences and progress of the jobs on one target, without owning those jobs.
+#[async_trait]
 pub trait OwnershipStore: Send + Sync {
     type Error: Into<FlowError> + Send;
 
     /// Returns a job's fence; `None` if it was never acquired.
-    fn inspect(&self, job: &JobId) -> impl Future<Output = Result<Option<FenceRow>, Self::Error>> + Send;
+    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Self::Error>;
 
     /// Returns a job's progress and its conflicting rows.
-    fn inspect_progress(&self, job: &JobId) -> impl Future<Output = Result<TargetInspection, Self::Error>> + Send;
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Self::Error>;
 
     /// Returns the earlier incarnations of the job that this cluster left on the target, each with its instance id. They were
     /// purged from the cluster but not from the target, so an owner that is unaware of the purge may still be writing.
-    fn earlier_incarnations(
-        &self,
-        request: &AcquireRequest,
-    ) -> impl Future<Output = Result<Vec<(JobId, JobInstanceId)>, Self::Error>> + Send;
+    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Self::Error>;
 
     /// Fences out the owner by raising the epoch. Afterwards, only a peer that has seen the new epoch can acquire the fence.
     /// Returns `None` if the job never had an owner.
-    fn fence_out(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Self::Error>;
 
     /// Transfers the progress of another cluster or job instance to the requester, and fences out the previous owner. Returns
     /// `None` if there is no such progress, or if the requester already owns it.
-    fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EvictedOwner>, Self::Error>> + Send;
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Self::Error>;
 
     /// Fences out the owner, and deletes the fence and progress. Returns false if there was nothing to delete. Refuses progress
     /// that belongs to another cluster or job instance, because a silent owner may still depend on it.
-    fn purge(&self, request: &AcquireRequest) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+    async fn purge(&self, request: &AcquireRequest) -> Result<bool, Self::Error>;
 }
 
 /// The job settings and resources that a sink needs to apply one stream.

@@ -240,7 +240,7 @@ fn between(one_ms: u64, other_ms: u64) -> Duration {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {

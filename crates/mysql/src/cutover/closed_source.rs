@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use peer_replication::cutover::SourceViolation;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -53,44 +54,46 @@ async fn writable_server(spec: &JobSpec, uses_offline_mode: bool) -> Result<Opti
 ///
 /// # Errors
 /// The server cannot be read. The call can be retried.
-pub async fn foreign_write(
-    spec: &JobSpec,
-    old_source: &(String, u16),
-    reader: &mut ReaderOptions,
-) -> Result<SourceViolation, Error> {
-    credentials::permit(spec, Task::Source)?;
-    let server = spec.source.endpoint.at(old_source);
-    let wanted = spec.scope().selector();
-    let mut session = session::connect(&server).await?;
-    let flavor = session.flavor();
-    reader
-        .from
-        .union(&positions::purged(&mut session, flavor.form_of(&reader.from)).await?);
-    session.close().await;
-    let mut dump = open_dump(&server, flavor, reader).await?;
-    let mut marks = reader.marks(flavor);
-    let mut open = None;
-    let lost = || Error::lost(address(&server), "the binlog dump has ended");
-    loop {
-        let (mark, event) = match timeout(SILENCE_MAX, dump.next()).await.map_err(|_| lost())?? {
-            FeedItem::Event(event) => (marks.read(&event).map_err(|_| lost())?, event),
-            FeedItem::Inner(event, _) => (Mark::None, event),
-            FeedItem::End => return Err(lost()),
-        };
-        if let Mark::Begin(head) = mark {
-            open = Some(WatchedTransaction::new(*head));
-        }
-        match (event.header().event_type_raw(), &mut open) {
-            (kind::TABLE_MAP, Some(open)) => open.record_table(table_of(event.data()), spec, &wanted),
-            (last @ (kind::XID | kind::XA_PREPARE | kind::QUERY), _) => {
-                let ended = open.take_if(|open| last != kind::QUERY || !open.record_statement(event.data(), &wanted));
-                if let Some(breach) = ended.and_then(|ended| ended.verdict(&mut reader.from, marks.position())) {
-                    return Ok(breach);
-                }
+pub fn foreign_write<'a>(
+    spec: &'a JobSpec,
+    old_source: &'a (String, u16),
+    reader: &'a mut ReaderOptions,
+) -> BoxFuture<'a, Result<SourceViolation, Error>> {
+    Box::pin(async move {
+        credentials::permit(spec, Task::Source)?;
+        let server = spec.source.endpoint.at(old_source);
+        let wanted = spec.scope().selector();
+        let mut session = session::connect(&server).await?;
+        let flavor = session.flavor();
+        reader
+            .from
+            .union(&positions::purged(&mut session, flavor.form_of(&reader.from)).await?);
+        session.close().await;
+        let mut dump = open_dump(&server, flavor, reader).await?;
+        let mut marks = reader.marks(flavor);
+        let mut open = None;
+        let lost = || Error::lost(address(&server), "the binlog dump has ended");
+        loop {
+            let (mark, event) = match timeout(SILENCE_MAX, dump.next()).await.map_err(|_| lost())?? {
+                FeedItem::Event(event) => (marks.read(&event).map_err(|_| lost())?, event),
+                FeedItem::Inner(event, _) => (Mark::None, event),
+                FeedItem::End => return Err(lost()),
+            };
+            if let Mark::Begin(head) = mark {
+                open = Some(WatchedTransaction::new(*head));
             }
-            _ => {}
+            match (event.header().event_type_raw(), &mut open) {
+                (kind::TABLE_MAP, Some(open)) => open.record_table(table_of(event.data()), spec, &wanted),
+                (last @ (kind::XID | kind::XA_PREPARE | kind::QUERY), _) => {
+                    let ended = open.take_if(|open| last != kind::QUERY || !open.record_statement(event.data(), &wanted));
+                    if let Some(breach) = ended.and_then(|ended| ended.verdict(&mut reader.from, marks.position())) {
+                        return Ok(breach);
+                    }
+                }
+                _ => {}
+            }
         }
-    }
+    })
 }
 
 struct WatchedTransaction {

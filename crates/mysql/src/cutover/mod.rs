@@ -4,6 +4,7 @@ pub mod closed_source;
 mod decision;
 mod survey;
 
+use futures_util::future::BoxFuture;
 use peer_replication::cutover::{ItemFilter, ServerCommand, ServerReply};
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::trial_schema;
@@ -25,30 +26,36 @@ use crate::{credentials, grants};
 ///
 /// # Errors
 /// The server is unreachable or rejects a statement. The command may then be partly executed, and must be repeated.
-pub async fn run_command(database: &DatabaseSpec, meta_schema: &str, order: &ServerCommand) -> Result<ServerReply, Error> {
-    let mut session = Session::connect(database).await?;
-    credentials::permit_schemas(database, order.schemas())?;
-    if order.is_unconfined() && !session.allowed_schemas().is_unlimited() {
-        return Err(credentials::forbidden_schema(database, "*"));
-    }
-    let flavor = session.flavor();
-    session.configure(SessionPurpose::Cutover).await?;
-    let mut answer = ServerReply {
-        server_uuid: session.server_uuid().to_owned(),
-        address: (database.host.clone(), database.port),
-        ..ServerReply::default()
-    };
-    let marked = execute(&mut session, &Meta::new(meta_schema), order, &mut answer).await?;
-    let sql = format!("SELECT NOT @@GLOBAL.read_only, {}", flavor.global_or_off("offline_mode"));
-    (answer.is_writable, answer.is_offline) = session.first(sql).await?.unwrap_or_default();
-    let all = positions::executed_in_every_form(&mut session).await?;
-    answer.log_end = all.filter_form(PositionForm::File);
-    answer.executed = match marked {
-        Some(marked) => parse_set(&session, &marked)?,
-        None => all.filter_form(positions::preferred_form(&mut session).await?),
-    };
-    session.close().await;
-    Ok(answer)
+pub fn run_command<'a>(
+    database: &'a DatabaseSpec,
+    meta_schema: &'a str,
+    order: &'a ServerCommand,
+) -> BoxFuture<'a, Result<ServerReply, Error>> {
+    Box::pin(async move {
+        let mut session = Session::connect(database).await?;
+        credentials::permit_schemas(database, order.schemas())?;
+        if order.is_unconfined() && !session.allowed_schemas().is_unlimited() {
+            return Err(credentials::forbidden_schema(database, "*"));
+        }
+        let flavor = session.flavor();
+        session.configure(SessionPurpose::Cutover).await?;
+        let mut answer = ServerReply {
+            server_uuid: session.server_uuid().to_owned(),
+            address: (database.host.clone(), database.port),
+            ..ServerReply::default()
+        };
+        let marked = execute(&mut session, &Meta::new(meta_schema), order, &mut answer).await?;
+        let sql = format!("SELECT NOT @@GLOBAL.read_only, {}", flavor.global_or_off("offline_mode"));
+        (answer.is_writable, answer.is_offline) = session.first(sql).await?.unwrap_or_default();
+        let all = positions::executed_in_every_form(&mut session).await?;
+        answer.log_end = all.filter_form(PositionForm::File);
+        answer.executed = match marked {
+            Some(marked) => parse_set(&session, &marked)?,
+            None => all.filter_form(positions::preferred_form(&mut session).await?),
+        };
+        session.close().await;
+        Ok(answer)
+    })
 }
 
 /// Executes the command. If it returns a GTID set, the response reports that set instead of the server's current executed set.

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::grants;
 use crate::objects::copied;
-use crate::session::Session;
+use crate::session::{CALL_TIMEOUT, Session};
 
 /// The users that servers, their packages and hosting services create for themselves, in addition to `mysql.*`.
 const BUILT_IN_USERS: [&str; 5] = ["root", "mariadb.sys", "mysql", "debian-sys-maint", "rdsadmin"];
@@ -225,7 +225,7 @@ impl AccountScript {
             true if self.is_public_role() => Ok(()),
             // MySQL cannot prepare this statement, which has no text from the source other than a quoted name.
             true => target.execute(&self.create).await.map(drop),
-            false => target.execute_one(self.create.as_bytes(), target.call_limit()).await,
+            false => target.execute_one(self.create.as_bytes(), CALL_TIMEOUT).await,
         };
         match created {
             Err(Error::Server { code, .. }) if !PRINTABLE_ERRORS.contains(&code) => Ok(Some(format!(
@@ -239,10 +239,7 @@ impl AccountScript {
     pub async fn grant(&self, target: &mut Session) -> Result<Option<String>, Error> {
         let mut first = None;
         for grant in &self.grants {
-            first = first.or(refusal(
-                target.execute_one(grant.as_bytes(), target.call_limit()).await,
-                grant,
-            )?);
+            first = first.or(refusal(target.execute_one(grant.as_bytes(), CALL_TIMEOUT).await, grant)?);
         }
         Ok(first)
     }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::objects::copied;
-use crate::session::{Session, text_of};
+use crate::session::{CALL_TIMEOUT, Session, text_of};
 
 /// The columns of SHOW CREATE output that hold session variables. These variables affect the meaning of the object's definition.
 const SETTINGS: [&str; 3] = ["sql_mode", "time_zone", "collation_connection"];
@@ -329,7 +329,7 @@ async fn run_in(session: &mut Session, schema: &str, definition: &ObjectDefiniti
     // character into a backslash. To rule that out, prepare the statement first. The server reports `NOT_PREPARABLE` only if the
     // text parses as a single statement.
     const NOT_PREPARABLE: Option<u16> = Some(1295);
-    match session.execute_one(statement.as_bytes(), session.call_limit()).await {
+    match session.execute_one(statement.as_bytes(), CALL_TIMEOUT).await {
         Err(error) if error.server_code() == NOT_PREPARABLE => session.execute(statement).await.map(drop),
         outcome => outcome,
     }

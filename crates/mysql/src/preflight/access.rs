@@ -1,5 +1,6 @@
 //! Checks of access: login, TLS, server version, and the account's privileges.
 
+use futures_util::future::BoxFuture;
 use itertools::Itertools;
 use peer_flow::login::login_checks::{is_loopback, section};
 use peer_replication::check::finding::{Check, Finding, Severity};
@@ -44,14 +45,16 @@ pub(crate) async fn connect_checked(endpoint: &DatabaseSpec, side: &str, finding
 }
 
 /// Returns why the database cannot be reached from this peer; `None` if it can.
-pub async fn probe(endpoint: &DatabaseSpec) -> Option<ConnectFailure> {
-    match Session::connect(endpoint).await {
-        Ok(session) => {
-            session.close().await;
-            None
+pub fn probe(endpoint: &DatabaseSpec) -> BoxFuture<'_, Option<ConnectFailure>> {
+    Box::pin(async move {
+        match Session::connect(endpoint).await {
+            Ok(session) => {
+                session.close().await;
+                None
+            }
+            Err(error) => Some(connect_failure(&error)),
         }
-        Err(error) => Some(connect_failure(&error)),
-    }
+    })
 }
 
 /// Converts an error into the form that is reported to other peers.

@@ -18,6 +18,7 @@ pub(super) mod source_tables;
 pub(crate) mod source_values;
 mod standbys;
 
+use futures_util::future::BoxFuture;
 use peer_flow::login::login_checks::check_secret;
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
@@ -34,8 +35,9 @@ use crate::source::replica_set::ReplicaSet;
 use crate::source::session;
 use source_tables::ReadableTables;
 
-pub(crate) use access::{connect_failure, probe};
-pub(crate) use other_jobs::{upstream, writers};
+pub use access::{connect_failure, probe};
+pub(crate) use other_jobs::upstream;
+pub use other_jobs::writers;
 pub(crate) use pair::check_pair;
 pub(crate) use settings::check_gtid_features;
 
@@ -52,61 +54,63 @@ const CLOCK_READINGS: usize = 3;
 ///
 /// # Errors
 /// Fails only if the connection breaks. Every other problem is reported as a finding.
-pub async fn check_source(question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
-    let spec = &question.spec;
-    let mut report = CheckReport::default();
-    let findings = &mut report.findings;
-    let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
-        Ok(endpoint) => endpoint,
-        Err(error) => {
-            findings.push(Finding::from_fault(error.fault()));
+pub fn check_source<'a>(question: &'a CheckRequest, now_us: WallClock<'a>) -> BoxFuture<'a, Result<CheckReport, Error>> {
+    Box::pin(async move {
+        let spec = &question.spec;
+        let mut report = CheckReport::default();
+        let findings = &mut report.findings;
+        let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
+            Ok(endpoint) => endpoint,
+            Err(error) => {
+                findings.push(Finding::from_fault(error.fault()));
+                return Ok(report);
+            }
+        };
+        findings.push(check_secret(spec, endpoint, "source"));
+        let Some(mut session) = access::connect_checked(endpoint, "source", findings).await else {
             return Ok(report);
+        };
+        session::prepare(&mut session).await?;
+        report.clock = Some(read_clock(&mut session, now_us).await?);
+        let tls = access::check_tls(&mut session, endpoint, "source").await?;
+        findings.push(tls);
+        findings.extend(access::check_identity(&session, "source"));
+        let (grants, tables) = check_source_basics(&mut session, spec, findings).await?;
+        let upstream = other_jobs::upstream(&mut session, &tables.chosen, None).await?;
+        if !endpoint.ignores_binlog {
+            findings.push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
+            binlog_details(&mut session, spec, &tables.chosen, findings).await?;
         }
-    };
-    findings.push(check_secret(spec, endpoint, "source"));
-    let Some(mut session) = access::connect_checked(endpoint, "source", findings).await else {
-        return Ok(report);
-    };
-    session::prepare(&mut session).await?;
-    report.clock = Some(read_clock(&mut session, now_us).await?);
-    let tls = access::check_tls(&mut session, endpoint, "source").await?;
-    findings.push(tls);
-    findings.extend(access::check_identity(&session, "source"));
-    let (grants, tables) = check_source_basics(&mut session, spec, findings).await?;
-    let upstream = other_jobs::upstream(&mut session, &tables.chosen, None).await?;
-    if !endpoint.ignores_binlog {
-        findings.push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
-        binlog_details(&mut session, spec, &tables.chosen, findings).await?;
-    }
-    findings.push(connections::check(&mut session, &grants, "source", &endpoint.user, question.other_jobs).await?);
-    source_details(&mut session, spec, &tables, &grants, findings).await?;
-    let is_streamed = spec.source.start != StartPoint::SnapshotOnly;
-    findings.extend(source_values::check(&mut session, &tables.generated, is_streamed).await?);
-    findings.push(source_sizes::check_history(&mut session, spec, &grants).await?);
-    if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
-        let start = source_server::check_start(&mut session, spec, endpoint, own).await;
-        let start = access::tolerate_denied(source_server::START, start)?;
-        let is_reachable = start.iter().all(|finding| finding.severity == Severity::Ok);
-        findings.extend(start);
-        // A job that is running has followed the schema changes since its start.
-        if is_reachable && spec.source.start.is_explicit() && !question.is_known {
-            let changed = source_server::check_start_definitions(spec, endpoint, own, &tables.chosen).await;
-            findings.extend(changed);
+        findings.push(connections::check(&mut session, &grants, "source", &endpoint.user, question.other_jobs).await?);
+        source_details(&mut session, spec, &tables, &grants, findings).await?;
+        let is_streamed = spec.source.start != StartPoint::SnapshotOnly;
+        findings.extend(source_values::check(&mut session, &tables.generated, is_streamed).await?);
+        findings.push(source_sizes::check_history(&mut session, spec, &grants).await?);
+        if let Some(own) = question.replica.as_ref().filter(|_| !endpoint.ignores_binlog) {
+            let start = source_server::check_start(&mut session, spec, endpoint, own).await;
+            let start = access::tolerate_denied(source_server::START, start)?;
+            let is_reachable = start.iter().all(|finding| finding.severity == Severity::Ok);
+            findings.extend(start);
+            // A job that is running has followed the schema changes since its start.
+            if is_reachable && spec.source.start.is_explicit() && !question.is_known {
+                let changed = source_server::check_start_definitions(spec, endpoint, own, &tables.chosen).await;
+                findings.extend(changed);
+            }
+            let replicas = source_replicas::check(&mut session, own, question.is_known).await;
+            findings.extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
         }
-        let replicas = source_replicas::check(&mut session, own, question.is_known).await;
-        findings.extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
-    }
-    findings.extend(standbys::check(&mut session, spec, endpoint).await);
-    let server = pair::facts(&mut session).await?;
-    session.close().await;
-    report.source = Some(bounded(SourceFacts {
-        left_out: tables.chosen.len() - tables.usable.len(),
-        server,
-        tables: tables.usable,
-        upstream,
-        deep_cascade: tables.deep_cascade,
-    }));
-    Ok(report)
+        findings.extend(standbys::check(&mut session, spec, endpoint).await);
+        let server = pair::facts(&mut session).await?;
+        session.close().await;
+        report.source = Some(bounded(SourceFacts {
+            left_out: tables.chosen.len() - tables.usable.len(),
+            server,
+            tables: tables.usable,
+            upstream,
+            deep_cascade: tables.deep_cascade,
+        }));
+        Ok(report)
+    })
 }
 
 /// Runs the checks that a source task must pass in order to work at all, on an existing session.

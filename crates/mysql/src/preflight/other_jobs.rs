@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use peer_replication::check::circular::Upstream;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
 use peer_replication::job::JobSpec;
@@ -25,11 +26,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// The target is unreachable, or a query failed.
-pub async fn writers(spec: &JobSpec, own: &[JobTableInfo]) -> Result<Vec<OverlappingTable>, Error> {
-    let mut session = Session::connect(spec.sink.endpoint()).await?;
-    let found = on_target(&mut session, spec, own).await;
-    session.close().await;
-    found
+pub fn writers<'a>(spec: &'a JobSpec, own: &'a [JobTableInfo]) -> BoxFuture<'a, Result<Vec<OverlappingTable>, Error>> {
+    Box::pin(async move {
+        let mut session = Session::connect(spec.sink.endpoint()).await?;
+        let found = on_target(&mut session, spec, own).await;
+        session.close().await;
+        found
+    })
 }
 
 /// Returns the other jobs that write to these target tables.

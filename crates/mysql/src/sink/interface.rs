@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use async_trait::async_trait;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
 use peer_replication::check::finding::Finding;
@@ -20,6 +21,7 @@ use crate::sink::target::Target;
 use crate::sink::target_server::TargetSpec;
 use crate::sink::{lock_waits, preflight};
 
+#[async_trait]
 impl Sink for Target {
     type Spec = TargetSpec;
     type Ownership = Ownership;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -63,14 +63,16 @@ impl ReplicaSet {
     ///
     /// # Errors
     /// [`Error::Failover`] if it is unclear which server accepts writes.
-    pub async fn choose(&mut self) -> Result<DatabaseSpec, Error> {
-        let states = self.query_all().await;
-        let best = self.best(&states)?;
-        let chosen = self
-            .servers
-            .iter()
-            .find(|server| best.is_some_and(|best| best.address == address(&server.spec)));
-        group_primaries::resolve(&chosen.unwrap_or(&self.servers[0]).spec)
+    pub fn choose(&mut self) -> BoxFuture<'_, Result<DatabaseSpec, Error>> {
+        Box::pin(async move {
+            let states = self.query_all().await;
+            let best = self.best(&states)?;
+            let chosen = self
+                .servers
+                .iter()
+                .find(|server| best.is_some_and(|best| best.address == address(&server.spec)));
+            group_primaries::resolve(&chosen.unwrap_or(&self.servers[0]).spec)
+        })
     }
 
     /// Waits until the job should stop reading from `current`, and returns the reason. This does not detect a dead server; the

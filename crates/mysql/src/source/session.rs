@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use peer_replication::job::database::DatabaseSpec;
 
 use crate::error::Error;
@@ -19,10 +20,12 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Same as `Session::connect`.
-pub async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
-    let mut session = Session::connect(spec).await?;
-    prepare(&mut session).await?;
-    Ok(session)
+pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Session, Error>> {
+    Box::pin(async move {
+        let mut session = Session::connect(spec).await?;
+        prepare(&mut session).await?;
+        Ok(session)
+    })
 }
 
 /// Connects for queries that return rows of user tables, which may be as large as MySQL allows.

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use peer_flow::patterns::compile_patterns;
 use peer_replication::diagnostic::{ErrorCode, Faults};
 use peer_replication::job::{JobSpec, StartPoint, Task};
@@ -49,14 +50,19 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Selec
 ///
 /// # Errors
 /// Same as `named`.
-pub async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
-    let mut chosen = match named(session, spec).await? {
-        Ok(chosen) => chosen,
-        refused => return Ok(refused),
-    };
-    let absent = missing_tables(session, spec, &chosen).await?;
-    chosen.retain(|table| !absent.contains(&table.name));
-    Ok(Ok(chosen))
+pub fn chosen<'a>(
+    session: &'a mut Session,
+    spec: &'a JobSpec,
+) -> BoxFuture<'a, Result<Result<Vec<SelectedTable>, Faults>, Error>> {
+    Box::pin(async move {
+        let mut chosen = match named(session, spec).await? {
+            Ok(chosen) => chosen,
+            refused => return Ok(refused),
+        };
+        let absent = missing_tables(session, spec, &chosen).await?;
+        chosen.retain(|table| !absent.contains(&table.name));
+        Ok(Ok(chosen))
+    })
 }
 
 /// Returns the tables that a job names exactly but that do not exist yet; none for a copy-only job. A table that the account may
@@ -206,8 +212,8 @@ pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables
 ///
 /// # Errors
 /// Same as `mapped`. The first fault in the table selection is returned as `Unsuitable`.
-pub async fn resolved(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableSchema>, Error> {
-    mapped(session, spec).await?.map_err(first)
+pub fn resolved<'a>(session: &'a mut Session, spec: &'a JobSpec) -> BoxFuture<'a, Result<Vec<TableSchema>, Error>> {
+    Box::pin(async move { mapped(session, spec).await?.map_err(first) })
 }
 
 /// Returns the first fault as an error. Preflight has already reported all faults, so one occurs here only if the source has

@@ -3,6 +3,7 @@
 //! The sink's peer requests the check before it takes the target over (`actors::sink::prerequisites`), and the source task repeats
 //! the checks of the server when it starts. The checks are in `preflight`; this module only acts on their results.
 
+use futures_util::future::BoxFuture;
 use peer_flow::error::{FlowError, refuse};
 use peer_replication::check::finding::Severity;
 use peer_replication::check::overlap::JobTableInfo;
@@ -22,48 +23,52 @@ use crate::{credentials, preflight};
 ///
 /// # Errors
 /// Same as `require_source`, or the database is unreachable from this peer.
-pub async fn precheck_source(spec: &JobSpec) -> Result<(), FlowError> {
-    credentials::permit(spec, Task::Source)?;
-    let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
-    let examined = require_source(&mut session, spec).await;
-    session.close().await;
-    examined
+pub fn precheck_source(spec: &JobSpec) -> BoxFuture<'_, Result<(), FlowError>> {
+    Box::pin(async move {
+        credentials::permit(spec, Task::Source)?;
+        let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
+        let examined = require_source(&mut session, spec).await;
+        session.close().await;
+        examined
+    })
 }
 
 /// Lists the job's tables on the source, without changing anything. Runs on a peer that may run the source task.
-pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
-    let inspection = async {
-        credentials::permit(spec, Task::Source)?;
-        let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
-        let found = match tables::mapped(&mut session, spec).await? {
-            Ok(tables) => {
-                let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
-                let estimates = inspect::row_estimates(&mut session, &names).await?;
-                Ok((tables, estimates))
-            }
-            Err(faults) => Err(faults),
+pub fn plan_tables(spec: &JobSpec) -> BoxFuture<'_, TablesPlan> {
+    Box::pin(async move {
+        let inspection = async {
+            credentials::permit(spec, Task::Source)?;
+            let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
+            let found = match tables::mapped(&mut session, spec).await? {
+                Ok(tables) => {
+                    let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
+                    let estimates = inspect::row_estimates(&mut session, &names).await?;
+                    Ok((tables, estimates))
+                }
+                Err(faults) => Err(faults),
+            };
+            session.close().await;
+            Ok::<_, Error>(found)
         };
-        session.close().await;
-        Ok::<_, Error>(found)
-    };
-    match inspection.await {
-        Ok(Ok((tables, estimates))) => TablesPlan {
-            tables: Some(
-                tables
-                    .iter()
-                    .zip(estimates)
-                    .map(|(table, rows)| TablePlan {
-                        topic: spec.sink.topic_of(table),
-                        ..TablePlan::new(table, rows)
-                    })
-                    .collect(),
-            ),
-            faults: Vec::new(),
-            own: tables.iter().map(JobTableInfo::from_table).collect(),
-        },
-        Ok(Err(Faults(faults))) => TablesPlan::unknown(faults),
-        Err(error) => TablesPlan::unknown(vec![error.fault()]),
-    }
+        match inspection.await {
+            Ok(Ok((tables, estimates))) => TablesPlan {
+                tables: Some(
+                    tables
+                        .iter()
+                        .zip(estimates)
+                        .map(|(table, rows)| TablePlan {
+                            topic: spec.sink.topic_of(table),
+                            ..TablePlan::new(table, rows)
+                        })
+                        .collect(),
+                ),
+                faults: Vec::new(),
+                own: tables.iter().map(JobTableInfo::from_table).collect(),
+            },
+            Ok(Err(Faults(faults))) => TablesPlan::unknown(faults),
+            Err(error) => TablesPlan::unknown(vec![error.fault()]),
+        }
+    })
 }
 
 /// Fails if copying or streaming from this source would be incorrect or impossible.

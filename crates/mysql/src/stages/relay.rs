@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use peer_flow::disk::{FRAME_BYTES, RelayLog, RelaySegment, SegmentFile};
 use peer_flow::error::FlowError;
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -73,47 +74,49 @@ fn follows(segment: &RelaySegment, server_uuid: &str, received: &TransactionSet)
 ///
 /// # Errors
 /// The source or the disk failed. The committed part of the segment is kept.
-pub async fn record(
-    log: &RelayLog,
+pub fn record<'a>(
+    log: &'a RelayLog,
     bytes_max: u64,
-    sources: &SharedSources,
-    database: &DatabaseSpec,
+    sources: &'a SharedSources,
+    database: &'a DatabaseSpec,
     options: ReaderOptions,
-) -> Result<bool, FlowError> {
-    let history = LoggedHistory {
-        database,
-        flavor: Flavor::default(),
-        reader: options.clone(),
-        extent: extent::read(database, &options.from).await?,
-    };
-    verify(log, &history, &options.from).await?;
-    let server_uuid = history.extent.server_uuid;
-    let old = block_in_place(|| log.segments());
-    let from = coverage(log, &server_uuid, &options.from);
-    let segment = RelaySegment {
-        number: old.last().map_or(1, |last| last.number + 1),
-        server_uuid,
-        from,
-        ..RelaySegment::default()
-    };
-    // Write the new segment's index before deleting the old segments, so that at least one index always exists. After a restart,
-    // the job's position is read from the oldest index.
-    let file = block_in_place(|| log.create(&segment))?;
-    block_in_place(|| {
-        old.iter()
-            .filter(|old| old.gtids.is_subset_of(&options.from))
-            .for_each(|old| log.remove(old))
-    });
-    let room = bytes_max.saturating_sub(block_in_place(|| log.disk_bytes()) + INDEX_BYTES);
-    let session = session::connect(database).await?;
-    check_server(session.address(), session.server_uuid(), &segment.server_uuid)?;
-    let source = sources.join(database, &session, session.flavor().gtid_form());
-    session.close().await;
-    let dump = source.dumps().subscribe(segment.from.clone(), Interest::Bytes).await?;
-    tokio::select! {
-        written = write_segment(dump, file, segment, SEGMENT_BYTES.min(bytes_max / 8), room) => written,
-        error = source.failed() => Err(error.into()),
-    }
+) -> BoxFuture<'a, Result<bool, FlowError>> {
+    Box::pin(async move {
+        let history = LoggedHistory {
+            database,
+            flavor: Flavor::default(),
+            reader: options.clone(),
+            extent: extent::read(database, &options.from).await?,
+        };
+        verify(log, &history, &options.from).await?;
+        let server_uuid = history.extent.server_uuid;
+        let old = block_in_place(|| log.segments());
+        let from = coverage(log, &server_uuid, &options.from);
+        let segment = RelaySegment {
+            number: old.last().map_or(1, |last| last.number + 1),
+            server_uuid,
+            from,
+            ..RelaySegment::default()
+        };
+        // Write the new segment's index before deleting the old segments, so that at least one index always exists. After a restart,
+        // the job's position is read from the oldest index.
+        let file = block_in_place(|| log.create(&segment))?;
+        block_in_place(|| {
+            old.iter()
+                .filter(|old| old.gtids.is_subset_of(&options.from))
+                .for_each(|old| log.remove(old))
+        });
+        let room = bytes_max.saturating_sub(block_in_place(|| log.disk_bytes()) + INDEX_BYTES);
+        let session = session::connect(database).await?;
+        check_server(session.address(), session.server_uuid(), &segment.server_uuid)?;
+        let source = sources.join(database, &session, session.flavor().gtid_form());
+        session.close().await;
+        let dump = source.dumps().subscribe(segment.from.clone(), Interest::Bytes).await?;
+        tokio::select! {
+            written = write_segment(dump, file, segment, SEGMENT_BYTES.min(bytes_max / 8), room) => written,
+            error = source.failed() => Err(error.into()),
+        }
+    })
 }
 
 /// Writes a dump until a transaction ends after `segment_bytes`. Returns false if it needs more than `room` bytes on disk.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use peer_replication::ddl::mask_guard;
 use peer_replication::job::database::DatabaseSpec;
@@ -78,23 +79,30 @@ impl DigesterPool {
     ///
     /// # Errors
     /// Same as [`RowDigester::answer`].
-    pub async fn answer(&self, spec: &DatabaseSpec, table: &TableSchema, rows: &RowsRequest) -> Result<RowsResponse, Error> {
-        if let RowsRequest::Summaries(tables) = rows {
-            return Ok(RowsResponse {
-                summaries: self.summarize(spec, tables).await?,
-                ..RowsResponse::default()
-            });
-        }
-        let mut lent = self.acquire(spec, table).await?;
-        let mut answer = lent.digester.answer(rows).await?;
-        let has_values = !matches!(rows, RowsRequest::Outline | RowsRequest::KeyOrder);
-        if has_values && !table.transforms().mask.is_empty() {
-            let live = inspect::definition(lent.digester.session(), &table.name).await?;
-            mask_guard::check_read(table, &live.unwrap_or_default()).map_err(Error::refused)?;
-        }
-        answer.executed = positions::executed_in_every_form(lent.digester.session()).await?;
-        self.release(lent);
-        Ok(answer)
+    pub fn answer<'a>(
+        &'a self,
+        spec: &'a DatabaseSpec,
+        table: &'a TableSchema,
+        rows: &'a RowsRequest,
+    ) -> BoxFuture<'a, Result<RowsResponse, Error>> {
+        Box::pin(async move {
+            if let RowsRequest::Summaries(tables) = rows {
+                return Ok(RowsResponse {
+                    summaries: self.summarize(spec, tables).await?,
+                    ..RowsResponse::default()
+                });
+            }
+            let mut lent = self.acquire(spec, table).await?;
+            let mut answer = lent.digester.answer(rows).await?;
+            let has_values = !matches!(rows, RowsRequest::Outline | RowsRequest::KeyOrder);
+            if has_values && !table.transforms().mask.is_empty() {
+                let live = inspect::definition(lent.digester.session(), &table.name).await?;
+                mask_guard::check_read(table, &live.unwrap_or_default()).map_err(Error::refused)?;
+            }
+            answer.executed = positions::executed_in_every_form(lent.digester.session()).await?;
+            self.release(lent);
+            Ok(answer)
+        })
     }
 
     /// Returns a summary of each table, in the order of `tables`.

@@ -393,7 +393,7 @@ impl TableFold {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use peer_schema::fixtures::{row, table_with_key};

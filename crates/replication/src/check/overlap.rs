@@ -274,7 +274,7 @@ fn describe_writer(writer: &OverlappingTable, visible: &JobPattern) -> String {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::fixtures::spec;
     use crate::scope::pattern::{NamePattern, Renaming};

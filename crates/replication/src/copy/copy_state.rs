@@ -258,6 +258,7 @@ impl CopyState {
     }
 
     /// Discards the rows and the fold of the open chunk. Its range is read again later.
+    #[cfg(test)]
     pub(crate) fn discard(&mut self, id: SchemaId) {
         if let Some(table) = self.tables.get_mut(&id) {
             table.discard();

@@ -372,7 +372,7 @@ impl fmt::Display for ErrorCode {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected an error code of the form PEERnnnn")]
-pub(crate) struct ParseErrorCodeError;
+pub struct ParseErrorCodeError;
 
 impl FromStr for ErrorCode {
     type Err = ParseErrorCodeError;

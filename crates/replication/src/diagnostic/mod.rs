@@ -7,5 +7,5 @@ pub mod nearest_name;
 pub mod redactable;
 
 pub use disposition::Disposition;
-pub use error_code::ErrorCode;
+pub use error_code::{ErrorCode, ParseErrorCodeError};
 pub use fault::{Fault, Faults};

@@ -1,4 +1,4 @@
-//! Jobs: the spec that an operator submits, the record that peers share, and the operations on that record.
+//! A job: the spec that an operator submits, what a change to it means, and the status that its tasks report.
 
 pub mod backlog;
 pub mod database;

@@ -55,6 +55,7 @@ impl<T: Clone + PartialEq> ListEdit<T> {
     }
 
     /// Iterates over `list` as it is after the edit.
+    #[cfg(test)]
     pub(crate) fn iter<'a>(&'a self, list: &'a [T]) -> impl Iterator<Item = &'a T> {
         (0..self.len).map_while(|at| self.changed.get(&at).or_else(|| list.get(at)))
     }

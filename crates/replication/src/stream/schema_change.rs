@@ -313,7 +313,7 @@ pub fn key_differs(before: &TableSchema, after: &TableSchema) -> bool {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use peer_schema::fixtures::table_of;
     use peer_schema::table::{Column, ColumnKind};
 

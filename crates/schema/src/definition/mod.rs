@@ -5,10 +5,10 @@
 //!
 //! - **apply** a statement: [`TableDefinition::create`] and [`TableDefinition::alter`];
 //! - **compare** two definitions: [`compare::differences`];
-//! - **print** a definition ([`TableDefinition::create_statement`]) or a change ([`change::TableChange::statement`]), after
-//!   [`translate::for_target`] has adapted it to the target's flavor.
+//! - **print** a definition ([`TableDefinition::create_statement`]) or a change ([`TableChange::statement`]), after
+//!   [`for_target`] has adapted it to the target's flavor.
 //!
-//! [`safety::row_risk`] decides whether a change gives the same rows on two servers.
+//! [`row_risk`] decides whether a change gives the same rows on two servers.
 
 mod additions;
 mod alter;
@@ -50,7 +50,7 @@ pub use partition::Partitioning;
 pub use printed::escape_non_utf8;
 pub use safety::{Circumstances, doubtful_columns, is_doubtful_check, row_risk, unportable_columns};
 pub use server::{Family, ServerVersion};
-pub use session::DdlSession;
+pub use session::{DdlSession, sql_mode};
 pub use table::{StatementContext, TableDefinition};
 pub use translate::{Translation, for_target};
 

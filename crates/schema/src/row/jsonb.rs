@@ -23,7 +23,7 @@ const TEXT_BYTES_BASE: usize = 4096;
 const BASE64_LINE_BYTES: usize = 57;
 
 /// The type codes that appear in the first byte of a value.
-pub mod kinds {
+pub(crate) mod kinds {
     pub(crate) const SMALL_OBJECT: u8 = 0;
     pub(crate) const LARGE_OBJECT: u8 = 1;
     pub(crate) const SMALL_ARRAY: u8 = 2;
@@ -334,7 +334,7 @@ fn micros(packed: u64) -> u32 {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use proptest::prelude::*;
 
     use super::*;

@@ -370,7 +370,7 @@ impl<'a> ShardMerger<'a> {
             table.collation.clone_from(&after.collation);
             table.options.clone_from(&after.options);
         }
-        if before.partitioning != after.partitioning && !have_same_partitions(&table, after) {
+        if before.partitioning != after.partitioning && !have_same_partitions(table, after) {
             table.partitioning.clone_from(&after.partitioning);
         }
         self.merged

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId};
@@ -234,6 +235,7 @@ impl Ownership {
     }
 }
 
+#[async_trait]
 impl OwnershipStore for Ownership {
     type Error = Error;
 

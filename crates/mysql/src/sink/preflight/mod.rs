@@ -10,6 +10,7 @@ mod target_tables;
 
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
 use itertools::Itertools;
 use peer_flow::login::login_checks;
 use peer_replication::check::circular::{self, rings_with};
@@ -36,60 +37,66 @@ use crate::{credentials, group_primaries};
 ///
 /// # Errors
 /// Only if the connection is lost. Every other problem is reported as a finding.
-pub async fn check_target(sink: &MysqlSink, question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
-    let spec = &question.spec;
-    let source = question.source.as_ref();
-    let mut report = CheckReport::default();
-    let findings = &mut report.findings;
-    let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
-    findings.push(login_checks::check_secret(spec, endpoint, "target"));
-    let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
-        findings.push(pair::check_endpoints(spec));
-        return Ok(report);
-    };
-    report.clock = Some(read_clock(&mut session, now_us).await?);
-    let tls = access::check_tls(&mut session, endpoint, "target").await?;
-    findings.push(tls);
-    findings.extend(access::check_identity(&session, "target"));
-    let tables: Vec<&TableName> = source
-        .iter()
-        .flat_map(|source| &source.tables)
-        .map(|table| &table.target)
-        .collect();
-    let named = tables
-        .iter()
-        .copied()
-        .chain(source.and_then(|source| source.deep_cascade.as_ref()));
-    credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
-    let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
-    target_details(&mut session, &grants, &tables, findings).await?;
-    findings.push(target_sessions::check(&mut session, spec, &grants).await?);
-    findings.push(connections::check(&mut session, &grants, "target", &endpoint.user, question.other_jobs).await?);
-    if let Some(source) = source {
-        findings.extend(pair::check(&mut session, spec, sink, source).await?);
-        let begun = if question.is_known {
-            started_tables(&mut session, spec).await
-        } else {
-            BTreeSet::new()
+pub fn check_target<'a>(
+    sink: &'a MysqlSink,
+    question: &'a CheckRequest,
+    now_us: WallClock<'a>,
+) -> BoxFuture<'a, Result<CheckReport, Error>> {
+    Box::pin(async move {
+        let spec = &question.spec;
+        let source = question.source.as_ref();
+        let mut report = CheckReport::default();
+        let findings = &mut report.findings;
+        let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
+        findings.push(login_checks::check_secret(spec, endpoint, "target"));
+        let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
+            findings.push(pair::check_endpoints(spec));
+            return Ok(report);
         };
-        let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, question).await?;
-        findings.extend(on_tables);
-        let rings = rings_with(
-            spec,
-            &source.job_tables(spec),
-            &source.upstream,
-            session.server_uuid(),
-            &question.guarded,
-        );
-        let mut rings = [rings, question.rings.clone()].concat();
-        rings.iter_mut().for_each(|ring| ring.hide_jobs(&question.visible));
-        findings.push(circular::finding(spec, &rings));
-        findings.extend(deep_cascade(&mut session, endpoint, source).await?);
-        findings.extend(left_out(source));
-        findings.extend(dry_run::check(&mut session, spec, source, &grants).await?);
-    }
-    session.close().await;
-    Ok(report)
+        report.clock = Some(read_clock(&mut session, now_us).await?);
+        let tls = access::check_tls(&mut session, endpoint, "target").await?;
+        findings.push(tls);
+        findings.extend(access::check_identity(&session, "target"));
+        let tables: Vec<&TableName> = source
+            .iter()
+            .flat_map(|source| &source.tables)
+            .map(|table| &table.target)
+            .collect();
+        let named = tables
+            .iter()
+            .copied()
+            .chain(source.and_then(|source| source.deep_cascade.as_ref()));
+        credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
+        let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
+        target_details(&mut session, &grants, &tables, findings).await?;
+        findings.push(target_sessions::check(&mut session, spec, &grants).await?);
+        findings.push(connections::check(&mut session, &grants, "target", &endpoint.user, question.other_jobs).await?);
+        if let Some(source) = source {
+            findings.extend(pair::check(&mut session, spec, sink, source).await?);
+            let begun = if question.is_known {
+                started_tables(&mut session, spec).await
+            } else {
+                BTreeSet::new()
+            };
+            let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, question).await?;
+            findings.extend(on_tables);
+            let rings = rings_with(
+                spec,
+                &source.job_tables(spec),
+                &source.upstream,
+                session.server_uuid(),
+                &question.guarded,
+            );
+            let mut rings = [rings, question.rings.clone()].concat();
+            rings.iter_mut().for_each(|ring| ring.hide_jobs(&question.visible));
+            findings.push(circular::finding(spec, &rings));
+            findings.extend(deep_cascade(&mut session, endpoint, source).await?);
+            findings.extend(left_out(source));
+            findings.extend(dry_run::check(&mut session, spec, source, &grants).await?);
+        }
+        session.close().await;
+        Ok(report)
+    })
 }
 
 /// Checks, on an existing session, the prerequisites without which a sink would fail after it starts.

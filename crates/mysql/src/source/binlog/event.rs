@@ -20,7 +20,7 @@ use crate::source::binlog::query_session;
 pub(crate) const EVENT_BYTES_MAX: usize = 1 << 30;
 
 /// Type numbers of binlog events (mysql: `libs/mysql/binlog/event/binlog_event.h`).
-pub mod kind {
+pub(crate) mod kind {
     pub(crate) const QUERY: u8 = 2;
     pub(crate) const STOP: u8 = 3;
     pub(crate) const ROTATE: u8 = 4;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::error::Error;
 use crate::flavor::TIME_LIMIT_EXCEEDED;
-use crate::session::Session;
+use crate::session::{CALL_TIMEOUT, Session};
 use crate::source::session;
 
 /// Interval between probes, and delay before the first probe. Most chunks are read within this time, so they need no probe. Other
@@ -95,7 +95,7 @@ impl Watchdog {
         // Only the result of the first statement is awaited.
         let sql = format!("DO 0; DO GET_LOCK({lock}, 365 * 24 * 3600); KILL {reading}");
         let arming = async |conn: &mut Conn| conn.query_iter(sql).await.map(drop);
-        killing.with_timeout(killing.call_limit(), "GET_LOCK", arming).await?;
+        killing.with_timeout(CALL_TIMEOUT, "GET_LOCK", arming).await?;
         Ok(Self {
             probing,
             _killing: killing,

@@ -15,6 +15,7 @@ use peer_schema::table::{ColumnKind, TableSchema, add_inputs};
 
 use crate::canonical::encode_value;
 use crate::error::Error;
+use crate::session::CALL_TIMEOUT;
 use crate::source::chunks::filter_oracle::{FilterOracle, constant};
 
 /// Size at which a statement takes no more rows. Far below the default `max_allowed_packet`.
@@ -91,7 +92,7 @@ pub(crate) async fn fill(
             result.drop_result().await.map(|()| answers)
         };
         let answers = session
-            .with_timeout(session.call_limit(), "a query for generated values", query)
+            .with_timeout(CALL_TIMEOUT, "a query for generated values", query)
             .await?;
         if answers.len() != count {
             return Err(session.unexpected(format!("{} rows", answers.len()), format!("{count} rows of generated values")));

@@ -10,12 +10,13 @@
 mod differences;
 
 pub use differences::key_text;
+use futures_util::future::BoxFuture;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{self, BoxFuture, FutureExt};
+use futures_util::future::{self, FutureExt};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use itertools::Itertools;
 use peer_flow::error::FlowError;
@@ -127,20 +128,22 @@ pub struct VerifyArgs {
 ///
 /// # Errors
 /// A database or the source's peer does not respond, or the job has ended. The report shows how far the comparison got.
-pub async fn run(args: VerifyArgs) -> Result<(), FlowError> {
-    let at_once = if args.report.borrow().order.copy_run.is_some() {
-        CONCURRENT_TABLES
-    } else {
-        1
-    };
-    let batches = args.small_tables.chunks(TABLES_PER_SUMMARY).map(<[usize]>::to_vec);
-    let others = (0..args.tables.len()).filter(|at| args.small_tables.binary_search(at).is_err());
-    // Keep the order in which the tables are copied.
-    let batches: Vec<Vec<usize>> = batches.chain(others.map(|at| vec![at])).sorted().collect();
-    let batches = stream::iter(batches).map(Ok);
-    batches
-        .try_for_each_concurrent(at_once, |batch| compare_batch(&args, batch))
-        .await
+pub fn run(args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
+    Box::pin(async move {
+        let at_once = if args.report.borrow().order.copy_run.is_some() {
+            CONCURRENT_TABLES
+        } else {
+            1
+        };
+        let batches = args.small_tables.chunks(TABLES_PER_SUMMARY).map(<[usize]>::to_vec);
+        let others = (0..args.tables.len()).filter(|at| args.small_tables.binary_search(at).is_err());
+        // Keep the order in which the tables are copied.
+        let batches: Vec<Vec<usize>> = batches.chain(others.map(|at| vec![at])).sorted().collect();
+        let batches = stream::iter(batches).map(Ok);
+        batches
+            .try_for_each_concurrent(at_once, |batch| compare_batch(&args, batch))
+            .await
+    })
 }
 
 async fn compare_batch(args: &VerifyArgs, batch: Vec<usize>) -> Result<(), FlowError> {
@@ -260,13 +263,15 @@ async fn digest_source_during_copy(args: &VerifyArgs, table: &Arc<TableSchema>) 
 ///
 /// # Errors
 /// Same as `run`.
-pub async fn compare_keys(args: &VerifyArgs, at: usize, keys: Vec<Key>) -> Result<(), FlowError> {
-    let mut comparison = TableComparison::open(args, at).await?;
-    comparison
-        .compare_rows(in_batches(keys).into_iter().map(RowsRequest::Keys).collect())
-        .await?;
-    args.digesters.release(comparison.target);
-    Ok(())
+pub fn compare_keys(args: &VerifyArgs, at: usize, keys: Vec<Key>) -> BoxFuture<'_, Result<(), FlowError>> {
+    Box::pin(async move {
+        let mut comparison = TableComparison::open(args, at).await?;
+        comparison
+            .compare_rows(in_batches(keys).into_iter().map(RowsRequest::Keys).collect())
+            .await?;
+        args.digesters.release(comparison.target);
+        Ok(())
+    })
 }
 
 /// A range that is still to be compared in parts.
