@@ -11,7 +11,7 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    # scripts/package needs Debian 12 or later. The image provides rustup, and rust-toolchain.toml selects the compiler.
+    # scripts/release/build-packages needs Debian 12 or later. The image provides rustup, and rust-toolchain.toml selects the compiler.
     container: rust:1-bookworm
     steps:
       - uses: actions/checkout@v5
@@ -30,7 +30,7 @@ jobs:
           PEER_MAINTAINER: ${{ vars.PEER_MAINTAINER }}
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          scripts/package
+          scripts/release/build-packages
       - uses: actions/upload-artifact@v4
         with:
           name: peer-${{ github.ref_name }}-linux-x86_64

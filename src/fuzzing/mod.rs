@@ -1,6 +1,6 @@
 //! Fuzz targets: no input may make one of them panic, hang or exhaust memory.
 //!
-//! `scripts/fuzz` runs them under coverage-guided libFuzzer. The test in this module briefly runs random mutations of the same
+//! `scripts/suites/fuzz` runs them under coverage-guided libFuzzer. The test in this module briefly runs random mutations of the same
 //! seeds (`fuzz/seeds`).
 
 mod answers;

@@ -1,6 +1,6 @@
 //! A thousand jobs on five real peers. The jobs can run nowhere, so no database is needed.
 //!
-//! `scripts/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
+//! `scripts/suites/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Membership of peers that only dial out. The case `nat` of `scripts/faults` runs jobs through a real NAT.
+//! Membership of peers that only dial out. The case `nat` of `scripts/suites/faults` runs jobs through a real NAT.
 
 use std::net::UdpSocket;
 use std::time::Duration;

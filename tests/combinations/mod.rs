@@ -2,7 +2,7 @@
 //!
 //! A seed draws a `topology`, and `scenario` then draws writes, schema changes, commands, kills and accidents. When a job stops,
 //! `operator` runs the commands that its error suggests. After each round, `oracle` compares the targets with the `model`.
-//! A seed determines the steps, but not how they interleave with the jobs. `scripts/combinations` lists the environment variables.
+//! A seed determines the steps, but not how they interleave with the jobs. `scripts/suites/combinations` lists the environment variables.
 
 mod model;
 mod operator;

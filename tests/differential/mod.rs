@@ -3,7 +3,7 @@
 //! The source is the oracle for rows and outlines. Full definitions are compared with the source's if both servers are of one series,
 //! and with those of a native replica if there is one. Finally, `peer verify` must confirm the result.
 //!
-//! `scripts/differential` lists the environment variables, and `script` describes the format of the files in `cases/`.
+//! `scripts/suites/differential` lists the environment variables, and `script` describes the format of the files in `cases/`.
 
 mod catalog;
 mod consumer;
@@ -149,7 +149,7 @@ struct SeedResult {
     verdict: Verdict,
 }
 
-/// `scripts/differential` and `scripts/matrix` read these lines.
+/// `scripts/suites/differential` and `scripts/suites/server-matrix` read these lines.
 fn print_summary(results: &[SeedResult], elapsed: Duration) {
     let count = |is_counted: fn(&Verdict) -> bool| results.iter().filter(|result| is_counted(&result.verdict)).count();
     println!(

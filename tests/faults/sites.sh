@@ -1,4 +1,4 @@
-# Two sites on one machine, for scripts/faults: a network namespace per peer and per server, all on links of their own to
+# Two sites on one machine, for scripts/suites/faults: a network namespace per peer and per server, all on links of their own to
 # one router. MySQL is reachable in its own site only. A cut is a rule of the router that drops silently: nobody gets an
 # error, as with a dead line. `open_sites` needs the right to make namespaces; `close_sites` is in the guard's hands too.
 

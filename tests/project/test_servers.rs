@@ -44,7 +44,7 @@ fn reserve_ports(command: &mut Command, count: u16) -> u16 {
 }
 
 fn port_allocator() -> Command {
-    Command::new(guard::script("parts/reserve-ports"))
+    Command::new(guard::script("lib/reserve-ports"))
 }
 
 #[test]

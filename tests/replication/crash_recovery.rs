@@ -395,7 +395,7 @@ fn p1_mariadb_11_to_mysql_survives_kills() {
 }
 
 #[test]
-#[ignore = "scripts/matrix runs it for each pair"]
+#[ignore = "scripts/suites/server-matrix runs it for each pair"]
 fn p1_configured_server_pair_survives_kills() {
     let pair = std::env::var("PEER_TEST_SERVERS").expect("PEER_TEST_SERVERS names two series");
     let (source, target) = pair.split_once(' ').expect("two series");

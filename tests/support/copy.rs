@@ -10,15 +10,15 @@ use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope, heartbeat};
 use peer_mysql::source::binlog::positions::binlog_end;
+use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope, heartbeat};
 use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome, ScanRequest};
 use peer_mysql::stages::Interleaver;
 use peer_replication::copy::ReadRows;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::{Chunk, CopyRow, Item, PositionForm, ReaderEvent, TransactionSet, is_at_or_after};
-use peer_schema::row::{Change, Key, Row, RowLayout};
 use peer_schema::row::key::key_of;
+use peer_schema::row::{Change, Key, Row, RowLayout};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{SchemaId, TableSchema};
 

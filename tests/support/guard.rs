@@ -1,4 +1,4 @@
-//! Folders whose processes are stopped when the test or the test run ends, however it ends (`scripts/parts/test-cleanup`).
+//! Folders whose processes are stopped when the test or the test run ends, however it ends (`scripts/lib/test-cleanup`).
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ fn start_guard() -> (PathBuf, Child) {
         .expect("temporary folder")
         .keep();
     let child = Command::new("setsid")
-        .arg(script("parts/test-cleanup"))
+        .arg(script("lib/test-cleanup"))
         .arg(&folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

@@ -421,7 +421,7 @@ impl TestPeer {
 
 /// Returns an address for `--listen`. A free ephemeral UDP port will not do, because a TCP connection may have its number.
 pub fn unused_address() -> SocketAddr {
-    let output = Command::new(guard::script("parts/reserve-ports"))
+    let output = Command::new(guard::script("lib/reserve-ports"))
         .arg("1")
         .output()
         .expect("the script runs");

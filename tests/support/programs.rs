@@ -1,4 +1,4 @@
-//! Third-party programs, which `scripts/tool` installs when they are first needed.
+//! Third-party programs, which `scripts/lib/install-tool` installs when they are first needed.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -7,14 +7,14 @@ use super::guard;
 
 /// Returns the path of a program. The arguments are its name and, unless it is a system package, its version.
 pub fn tool(args: &[&str]) -> PathBuf {
-    let output = Command::new(guard::script("tool"))
+    let output = Command::new(guard::script("lib/install-tool"))
         .args(args)
         .stderr(Stdio::inherit())
         .output()
-        .expect("scripts/tool runs");
+        .expect("scripts/lib/install-tool runs");
     assert!(output.status.success(), "cannot install {args:?}");
     let printed = String::from_utf8_lossy(&output.stdout);
-    printed.lines().last().expect("scripts/tool prints a path").into()
+    printed.lines().last().expect("scripts/lib/install-tool prints a path").into()
 }
 
 pub fn program(name: &str, version: &str) -> Command {

@@ -1,4 +1,4 @@
-//! QUIC over TCP. The cases `tcp` and `proxy` of `scripts/faults` run jobs through a real firewall and a real proxy.
+//! QUIC over TCP. The cases `tcp` and `proxy` of `scripts/suites/faults` run jobs through a real firewall and a real proxy.
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 # Install one release per site. See docs/guides/kubernetes.md.
 
-# Required. The project publishes no image: build one with scripts/package, and push it to your registry.
+# Required. The project publishes no image: build one with scripts/release/build-packages, and push it to your registry.
 image: ""
 
 replicas: 2

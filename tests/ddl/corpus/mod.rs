@@ -1,4 +1,4 @@
-//! Compares `peer_schema::definition` with real servers. `scripts/corpus` runs the long comparison with MariaDB's test suite.
+//! Compares `peer_schema::definition` with real servers. `scripts/suites/ddl-corpus` runs the long comparison with MariaDB's test suite.
 
 mod cases;
 mod oracle;

@@ -45,7 +45,7 @@ spec:
                     app.kubernetes.io/instance: {{ .Release.Name }}
       containers:
         - name: peer
-          image: {{ required "Set `image` to an image that you built with scripts/package." .Values.image | quote }}
+          image: {{ required "Set `image` to an image that you built with scripts/release/build-packages." .Values.image | quote }}
           args: [start, --config, /etc/peer/config/cluster.toml]
           env:
             - name: PEER_NAME

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 
-/// False in a build with `--cfg peer_no_fence`, in which an older owner is neither killed nor rejected. `scripts/faults no-fence`
+/// False in a build with `--cfg peer_no_fence`, in which an older owner is neither killed nor rejected. `scripts/suites/faults no-fence`
 /// uses such a build to prove that its checks detect the faults that the fence prevents.
 pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
 

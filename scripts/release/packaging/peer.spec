@@ -1,4 +1,4 @@
-# scripts/package fills in the variables. The files are packed as they are, so that both packages hold the same binary.
+# scripts/release/build-packages fills in the variables. The files are packed as they are, so that both packages hold the same binary.
 %global __os_install_post %{nil}
 %global _build_id_links none
 %global _binary_payload w1.xzdio

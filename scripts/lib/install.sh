@@ -3,7 +3,7 @@
 TOOL_CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/peer
 # The Cargo profile of the demo and the tests: `dev` builds quickly, and `ci` runs quickly.
 PEER_PROFILE=${PEER_PROFILE:-dev}
-SCRIPTS=$(cd "${BASH_SOURCE[0]%/*}" && pwd)
+SCRIPTS=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 
 say() { printf '%s\n' "$*" >&2; }
 
@@ -58,7 +58,7 @@ install_with_rattler() {
             --only-binary :all: --target "$library.new" "py-rattler==$version" >&2 || return
         mv -T "$library.new" "$library"
     fi
-    PYTHONPATH=$library RATTLER_CACHE_DIR=$TOOL_CACHE/downloads python3 "$SCRIPTS/parts/conda-install.py" "$@"
+    PYTHONPATH=$library RATTLER_CACHE_DIR=$TOOL_CACHE/downloads python3 "$SCRIPTS/lib/conda-install.py" "$@"
 }
 
 # need_program PACKAGE VERSION: puts the programs of a conda-forge package on PATH.

@@ -1,4 +1,4 @@
-# Install and removal hooks for the .deb and the .rpm. scripts/package copies this file into the scripts of both packages.
+# Install and removal hooks for the .deb and the .rpm. scripts/release/build-packages copies this file into the scripts of both packages.
 
 has_systemd() { [ -d /run/systemd/system ]; }
 
