@@ -1,8 +1,8 @@
 //! Control messages between peers: the handshake of a stream, and everything that streams carry except batches.
 //!
-//! Used by `transport` (hello), `gossip` (gossip, table sync), `flow` (subscription) and `actors::requests`. Each type has its
+//! Used by `transport` (hello), `gossip` (gossip, table sync), the tasks (subscription) and `actors::requests`. Each type has its
 //! own frame kind, so that an unexpected message can be identified. Every enum here is append-only, because a variant's position
-//! is its number on the wire. Structs change only with [`WIRE_VERSION`]; types that must evolve freely are defined in `core` and
+//! is its number on the wire. Structs change only with [`WIRE_VERSION`]; types that must evolve freely are
 //! sent as [`Json`]. Batches of changes are in `batch`.
 
 use bincode::{Decode, Encode};

@@ -68,7 +68,7 @@ pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<
     Ok((value, consumed + PREFIX_BYTES))
 }
 
-/// The newtypes of `ids` are encoded as their inner values, so that `core` does not depend on bincode.
+/// The newtypes of `ids` are encoded as their inner values.
 macro_rules! encode_inner {
     ($($name:ident),*) => {$(
         impl Encode for $name {

@@ -1,6 +1,6 @@
 //! Values that are sent as JSON text inside a message, so that their types can gain fields without a new wire version.
 //!
-//! Used by `message` for types defined in `core`, such as jobs, progress and reports. The JSON is parsed when its message is
+//! Messages between peers use it for jobs, progress and reports. The JSON is parsed when its message is
 //! decoded, so a value that this build cannot parse makes the whole message malformed. On the wire, the JSON is an ordinary
 //! bincode string.
 
