@@ -23,7 +23,7 @@ pub struct MembershipConfig {
     pub seeds: Vec<String>,
     /// Peers with a different cluster name are rejected. This guards against misconfiguration; the name is not a secret.
     pub cluster_name: String,
-    /// Usually [`GOSSIP_INTERVAL`].
+    /// Usually `membership::GOSSIP_INTERVAL`.
     pub interval: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The files under `data_dir`: the database `peer.redb`, `run.json`, relay logs and spill files.
+//! The files under `data_dir`: the database `peer.redb` and `run.json`. Relay logs and spill files are in `peer_flow::disk`.
 
 pub(crate) mod access_store;
 pub mod database;

@@ -24,7 +24,7 @@ pub struct EndpointConfig {
     pub cluster_name: String,
     /// The wire version to use. It differs from [`message::WIRE_VERSION`] only in tests.
     pub wire_version: u32,
-    /// Initial congestion control of a connection, used until [`Stream::set_congestion`] selects the algorithm configured for the
+    /// Initial congestion control of a connection, used until `Stream::set_congestion` selects the algorithm configured for the
     /// link.
     pub congestion: Congestion,
     /// Rate of the fastest link in bytes per second; 0 if unknown.

@@ -1,6 +1,6 @@
 //! The QUIC endpoint, which handles incoming and outgoing connections on one port.
 //!
-//! `node` creates one per peer. Gossip and flow use it to open and accept streams. Every wait has a timeout. QUIC configuration
+//! `node` creates one per peer. Gossip and the actors use it to open and accept streams. Every wait has a timeout. QUIC configuration
 //! is in `quic`, admission is in `accept` and `hello`, and the fallback to TCP is in `tcp`.
 
 use std::collections::BTreeSet;

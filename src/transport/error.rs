@@ -1,6 +1,6 @@
 //! Errors between peers, each with how the task must react and what an operator should do.
 //!
-//! Returned by everything in `transport`; `gossip` and `flow` wrap it. Codes PEER1201 to PEER1210 are about another peer,
+//! Returned by everything in `transport`; `gossip` and the tasks wrap it. Codes PEER1201 to PEER1210 are about another peer,
 //! PEER1211 to PEER1216 (`key`) about the key file.
 
 use std::net::SocketAddr;

@@ -3,7 +3,7 @@
 //! Used by `transport` (hello), `gossip` (gossip, table sync), the tasks (subscription) and `actors::requests`. Each type has its
 //! own frame kind, so that an unexpected message can be identified. Every enum here is append-only, because a variant's position
 //! is its number on the wire. Structs change only with [`WIRE_VERSION`]; types that must evolve freely are
-//! sent as [`Json`]. Batches of changes are in `batch`.
+//! sent as [`Json`]. Batches of changes are in `peer_replication::wire::batch`.
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;

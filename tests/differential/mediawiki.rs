@@ -1,4 +1,5 @@
-//! `peer copy` of a real application's schema: that of Debian's `mediawiki` package. `scripts/suites/differential --matrix` runs it on every pair.
+//! `peer copy` of a real application's schema: that of Debian's `mediawiki` package. `scripts/suites/differential --matrix` runs
+//! it on every pair.
 
 use std::process::Stdio;
 

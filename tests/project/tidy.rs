@@ -264,7 +264,8 @@ fn import_scanner_finds_crate_paths() {
     assert!(!names_crate("use xredb::Database;", "redb::"));
 }
 
-/// Words in backticks that name a file or folder of this repository: `crates/mysql/src/sink`, `crates/schema/src/row/key`, `tests/project/tidy.rs`.
+/// Words in backticks that name a file or folder of this repository: `crates/mysql/src/sink`, `crates/schema/src/row/key`,
+/// `tests/project/tidy.rs`.
 fn cited_paths(text: &str) -> impl Iterator<Item = &str> {
     let is_path = |word: &&str| {
         let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-/.".contains(c));

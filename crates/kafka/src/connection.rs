@@ -1,6 +1,6 @@
 //! Connects to a job's Kafka cluster with the job's settings and this machine's secrets.
 //!
-//! Everything else in `kafka` gets its clients and producers from here.
+//! Everything else in this crate gets its clients and producers from here.
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::credentials::{Credentials, credentials_of};

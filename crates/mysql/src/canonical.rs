@@ -1,8 +1,9 @@
 //! Encodes the rows of a SELECT as canonical row bytes, which are identical to a FULL binlog image of the same row. JSON values
 //! match the binlog's once both are in normal form (`peer_schema::json::tree`).
 //!
-//! `chunk_reader` feeds it binary protocol rows from a session for `SessionPurpose::ReadRows`. `peer_replication::copy::copy_state` merges these
-//! rows with those of the binlog, and compares keys as bytes. `peer_schema::row::layout` adds the null bitmap and length prefixes.
+//! `chunk_reader` feeds it binary protocol rows from a session for `SessionPurpose::ReadRows`.
+//! `peer_replication::copy::copy_state` merges these rows with those of the binlog, and compares keys as bytes.
+//! `peer_schema::row::layout` adds the null bitmap and length prefixes.
 
 use mysql_async::Value;
 use peer_schema::json::PARTS_MARK;

@@ -1,6 +1,6 @@
 //! Database errors, classified by what the task must do about them.
 //!
-//! These errors are created by sessions and by all higher layers of `mysql`. `flow` and the actors act only on `disposition()`;
+//! These errors are created by sessions and by all higher layers of this crate. The tasks and the actors act only on `disposition()`;
 //! users read `fault()`. No variant holds a job's password. Keys, statements and the server's messages are `Redactable`:
 //! `Display` hides them, while `message()` includes them for authorized callers.
 

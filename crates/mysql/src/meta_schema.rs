@@ -14,7 +14,7 @@ use crate::session::Session;
 /// The comment of the table `fence`, which identifies a meta schema and its version. Every version begins with `peer-meta v`.
 pub(crate) const FENCE_COMMENT: &str = "peer-meta version 2";
 
-/// Name of the table that marks the shadow schema (`sink::ddl::shadow`). The other tables there can have any name.
+/// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";
 
 /// SQL expression for the target's `SCHEMA.TABLE` name in a row of `table_definition`.

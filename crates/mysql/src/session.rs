@@ -1,6 +1,6 @@
 //! A plain connection to one database. It is never reconnected, and every call has a time limit.
 //!
-//! All of `mysql` uses this type, which knows nothing about jobs. After an error for which `Error::is_connection_gone` is true,
+//! The whole crate uses this type, which knows nothing about jobs. After an error for which `Error::is_connection_gone` is true,
 //! the session is unusable and must be dropped. The caller then decides how to handle the unknown outcome of the last statement.
 //!
 //! The most widely used methods return boxed futures. Otherwise the driver's state machines would be compiled into every caller.

@@ -5,8 +5,8 @@
 //!                                                                                  └────▶ broadcast ─▶ other peers
 //! ```
 //!
-//! A durable write takes milliseconds, so changes wait for the writer in a bounded queue. `peer_replication::job` defines which changes are
-//! allowed.
+//! A durable write takes milliseconds, so changes wait for the writer in a bounded queue. `peer_cluster::job_table` defines which
+//! changes are allowed.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The only thread that changes the job table. It applies the rules in `peer_replication::job`, writes to `store`, and publishes a new
+//! The only thread that changes the job table. It applies the rules in `peer_cluster::job_table`, writes to `store`, and publishes a new
 //! snapshot.
 //!
 //! `JobTable` sends it changes through a bounded queue. A change is acknowledged and published only once it is on disk; queued
@@ -84,7 +84,7 @@ pub enum JobTableChange {
 
 #[derive(Debug, thiserror::Error)]
 pub enum JobTableError {
-    /// The change violates a rule in `peer_replication::job`.
+    /// The change violates a rule in `peer_cluster::job_table`.
     #[error(transparent)]
     Refused(#[from] OperationError),
     #[error(transparent)]

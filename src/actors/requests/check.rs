@@ -1,5 +1,5 @@
-//! `peer check`: asks the peers that can reach a job's databases to check them, and combines the results into one report. It also
-//! serves such requests.
+//! `peer check`: asks the peers that can reach a job's databases to check them, and combines the results into one report.
+//! `check_request` sends and serves the individual requests.
 //!
 //! The checks are read-only and have a timeout. They run on the peer that placement would choose, provided that it can reach the
 //! database.

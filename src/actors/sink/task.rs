@@ -1,6 +1,6 @@
 //! The main loop of the sink task: acquire the target, choose a source, apply what it sends, and repeat.
 //!
-//! `actors::tasks::sink_task` starts and stops it, receives epochs and sources through `events`, and acts on the disposition of
+//! `actors::tasks` starts and stops it, receives epochs and sources through `events`, and acts on the disposition of
 //! the final error. The fence is kept when the source changes. It is released on a stop, and after an error that must not be
 //! retried. `choose_source` decides which peers may run the source task.
 

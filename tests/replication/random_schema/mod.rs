@@ -1,7 +1,8 @@
 //! Random tables, random rows, random changes: half of the rows are copied, the rest is streamed, and both sides end equal.
 //!
 //! `RANDOM_SCHEMA_TABLES` (200) tables, at most `TABLES_PER_JOB` in one job; `RANDOM_SCHEMA_SEED` (1) draws others, the seed is
-//! printed. `RANDOM_SCHEMA_SHOW=t106` prints the statements about a table. A difference shows the table, its definition and the rows. `scripts/suites/fuzz schema` runs 10,000 tables of another seed.
+//! printed. `RANDOM_SCHEMA_SHOW=t106` prints the statements about a table. A difference shows the table, its definition and the
+//! rows. `scripts/suites/fuzz schema` runs 10,000 tables of another seed.
 
 mod column;
 use crate::support;

@@ -1,4 +1,4 @@
-//! Choosing the owner of a job's sink without a leader: nomination, retries, and a model of the fence.
+//! Choosing the owner of a job's sink without a leader: nomination and retries.
 
 mod announced_restart;
 mod first_sync;

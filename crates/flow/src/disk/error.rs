@@ -1,7 +1,7 @@
 //! Errors for the files under data_dir.
 //!
-//! `store` creates them. The command line reports those that occur at startup, and the job table reports failed writes. Nothing
-//! is repaired silently: a damaged file is never modified, and the operator decides what to do.
+//! `disk` and the program's `store` create them. The command line reports those that occur at startup, and the job table reports
+//! failed writes. Nothing is repaired silently: a damaged file is never modified, and the operator decides what to do.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
 //! The decisions of the Kafka sink: who may own a job, what its meta topic holds, and which topics it needs (docs/algorithms/kafka.md).
 //!
-//! The `kafka` module performs the I/O, and `format` defines the record formats.
+//! This module does no I/O. `format` defines the record formats.
 
 pub(crate) mod fence;
 pub(crate) mod hanging;

@@ -1,9 +1,9 @@
 //! Reads chunks concurrently with the stream. Background tasks find the end of the next chunk and read the open chunk. Each task
 //! has its own connection.
 //!
-//! Driven by `interleave_stage`. Only `peer_replication::copy` knows the state of a chunk; this module only tracks which tables have a running
-//! task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are owned by this
-//! module and end with it.
+//! Driven by `interleave_stage`. Only `peer_replication::copy` knows the state of a chunk; this module only tracks which tables
+//! have a running task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are
+//! owned by this module and end with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;

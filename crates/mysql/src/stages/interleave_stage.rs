@@ -1,6 +1,6 @@
 //! The loop around the interleaver: takes the reader's events and the copy's rows, and emits one sequence of items.
 //!
-//! Its inputs are `pump`, `chunk_tasks` and the source's heartbeat, and its output goes to `sender`. It reports its position at
+//! Its inputs are `pump`, `chunk_tasks` and the source's heartbeat, and its output goes to the sender. It reports its position at
 //! each heartbeat. It makes no decisions: the interleaver owns the order and the state of each chunk, and `chunk_tasks` owns the
 //! connections that read them. It ends only with an error; `source_flow` stops it by dropping it.
 

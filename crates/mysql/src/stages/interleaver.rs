@@ -1,8 +1,9 @@
 //! Merges the stream and the chunks of the copy into one order (docs/algorithms/copy.md).
 //!
-//! `interleave_stage` drives it with the reader's events and the rows that `chunk_tasks` read. `peer_replication::copy::copy_state` decides what
-//! happens to each change. This module assembles transactions, asks the server for the order of keys, and opens and closes chunks
-//! between transactions. It holds one part of a transaction, and the open chunks, whose size is bounded.
+//! `interleave_stage` drives it with the reader's events and the rows that `chunk_tasks` read.
+//! `peer_replication::copy::copy_state` decides what happens to each change. This module assembles transactions, asks the server
+//! for the order of keys, and opens and closes chunks between transactions. It holds one part of a transaction, and the open
+//! chunks, whose size is bounded.
 
 use std::sync::Arc;
 

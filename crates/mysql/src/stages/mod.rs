@@ -1,7 +1,7 @@
 //! The stages of a source task, between the binlog reader and the sender. Start reading at `source_flow`.
 //!
 //! ```text
-//! change_reader ─▶ pump ─▶ interleave_stage (interleaver, projector) ─▶ flow::source::sender
+//! change_reader ─▶ pump ─▶ interleave_stage (interleaver, projector) ─▶ actors::source::sender
 //!                   chunk_tasks ─┘
 //! ```
 

@@ -1,7 +1,8 @@
 //! The tables that an INSERT, REPLACE, UPDATE or DELETE in statement format reads and writes, according to its text.
 //!
-//! Used by `peer_mysql::source::binlog::hidden_writes`. Conservative: a statement that may call a stored function is not analysed, and a word
-//! that may be a table counts as one. Views, triggers and cascades do not appear in the text; the caller must rule them out.
+//! Used by `peer_mysql::source::binlog::hidden_writes`. Conservative: a statement that may call a stored function is not
+//! analysed, and a word that may be a table counts as one. Views, triggers and cascades do not appear in the text; the caller
+//! must rule them out.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
-//! The `peer` commands that make a stopped job continue without any manual step.
+//! The ways in which `peer` can make a stopped job continue without any manual step.
 //!
-//! An error names a [`Remedy`]. `peer status` turns it into commands and into the sentence that quotes them, so the two always agree.
+//! An error names a [`Remedy`]. `peer_cluster::job_table::remedy_commands` turns it into the commands that `peer status` shows.
 
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Requests to skip a source transaction: who made them, and when a skip would be unsafe.
 //!
-//! The requests are stored in the job's record (`peer_cluster::job_table::record`), and are append-only within an incarnation. The source task
-//! does not read the rows of a skipped transaction, and the current owner's sink drops any that arrive. A request does not affect
-//! a transaction that is already applied.
+//! The requests are stored in the job's record (`peer_cluster::job_table::record`), and are append-only within an incarnation.
+//! The source task does not read the rows of a skipped transaction, and the current owner's sink drops any that arrive. A request
+//! does not affect a transaction that is already applied.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! A regular expression for schema or table names, compiled once no matter how many tables are matched against it.
 //!
-//! Part of `scope::selection::NamePattern`; clones share the compiled form. A short pattern such as `\w{200}` can compile
+//! Part of `scope::NamePattern`; clones share the compiled form. A short pattern such as `\w{200}` can compile
 //! to hundreds of megabytes, so the compiled size is limited, both for new patterns and for those of stored jobs.
 
 use std::fmt;

@@ -20,7 +20,7 @@ pub const META_SCHEMA_DEFAULT: &str = "peer_meta";
 /// Prefix that makes some server versions treat a name as a raw file name, so that `#mysql50#mysql` refers to `mysql`.
 const FILE_NAME_PREFIX: &str = "#mysql50#";
 
-/// Returns the name of the schema for shadow tables (`peer_mysql::sink::ddl::shadow`).
+/// Returns the name of the schema for shadow tables.
 pub fn shadow_schema(meta_schema: &str) -> String {
     format!("{meta_schema}_shadow")
 }

@@ -1,6 +1,6 @@
 //! Errors for invalid data from another peer, and for data that is too large to send.
 //!
-//! Every module of `wire` returns them, and `transport` and `flow` wrap them. Invalid data never causes a panic: its stream is
+//! Every module of `wire` returns them, and `transport` and `peer_flow` wrap them. Invalid data never causes a panic: its stream is
 //! closed and reopened.
 
 use thiserror::Error;

@@ -1,4 +1,4 @@
-//! Foreign keys, checks and periods, and the parser for the elements of a table that are not columns.
+//! Foreign keys, checks and periods.
 
 use itertools::Itertools;
 

@@ -1,6 +1,4 @@
-//! Literals, and their conversion to the value that a column stores.
-//!
-//! A converted literal is spelled as MySQL's SHOW CREATE TABLE spells it in a UTC session, so equal values compare equal.
+//! SQL literals. `stored_value` converts them to the value that a column stores.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
 //! Converts a literal to the value that a column stores for it.
+//!
+//! A converted literal is spelled as MySQL's SHOW CREATE TABLE spells it in a UTC session, so equal values compare equal.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 

@@ -2,8 +2,8 @@
 //!
 //! The counter cannot be derived from the existing rows, because deleted rows have consumed values too. The target must not
 //! reuse those values after it takes over from the source. Used by `peer_replication::apply::net_effect` for rows that were inserted and
-//! deleted again, by `peer_replication::copy::table_copy` for changes during a copy, and by `peer_mysql::sink::tables::counters`, which sets
-//! the counter. Values that no committed row ever had are not replicated.
+//! deleted again, by `peer_replication::copy::table_copy` for changes during a copy, and by `peer_mysql::sink::tables::counters`,
+//! which sets the counter. Values that no committed row ever had are not replicated.
 
 use crate::row::layout::{Row, RowError, RowLayout};
 use crate::row::value::Value;

@@ -1,6 +1,7 @@
 //! Splits a statement into tokens. Handles quotes, comments, versioned comments and client character sets, but no grammar.
 //!
-//! Used by `peer_replication::ddl::scope` and `peer_replication::ddl::statement` on text from the binlog. It terminates on any input and never panics.
+//! Used by `peer_replication::ddl::scope` and `peer_replication::ddl::statement` on text from the binlog. It terminates on any
+//! input and never panics.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Acquires, reads and releases the fence row, which determines who may write, and kills the sessions of older owners
+//! Acquires and releases the fence row, which determines who may write, and kills the sessions of older owners
 //! (docs/algorithms/fenced-commit.md).
 //!
 //! Called by `owner`, and by `ownership` on behalf of peers that do not own the job. The database issues the epoch, and a commit

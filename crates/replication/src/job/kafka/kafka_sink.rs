@@ -1,6 +1,6 @@
 //! `[sink] kind = "kafka"` of a valid job: the cluster, its topics and its transactions.
 //!
-//! Built by `config::job_kafka` and used by `kafka`. `job::kafka::spec` defines the record format.
+//! Built by `config::job_kafka` and used by `peer_kafka`. `job::kafka::spec` defines the record format.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

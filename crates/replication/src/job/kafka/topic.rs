@@ -1,4 +1,4 @@
-//! Topic names: the template from job.toml, and an encoder's topic list, which detects name collisions.
+//! Topic names: the template from job.toml, and the rules for a valid name.
 
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
