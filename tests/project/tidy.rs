@@ -28,7 +28,7 @@ const PURE_FOLDERS: &[&str] = &[
     "crates/kafka/src/state",
 ];
 
-/// The effects that need no dependency.
+/// Cargo cannot keep out the standard library, nor the dependencies of the rest of the Kafka crate.
 const EFFECTS: &[&str] = &[
     "std::fs",
     "std::net",
@@ -38,6 +38,12 @@ const EFFECTS: &[&str] = &[
     "SystemTime",
     "async fn",
     "Mutex",
+    "tokio",
+    "rand::",
+    "tracing::",
+    "krafka::",
+    "peer_flow::",
+    "crate::client",
 ];
 
 /// What no file may name.
@@ -56,6 +62,9 @@ const BANNED_EVERYWHERE: &[&str] = &[
 const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("chitchat::", &["gossip"]),
     ("hcl_edit::", &["dtle"]),
+    ("peer_mysql::", &["actors", "cli", "fuzzing", "node"]),
+    ("peer_kafka::", &["actors", "fuzzing"]),
+    ("bincode::", &["transport"]),
     ("redb::", &["store"]),
     ("quinn::", &["transport"]),
     ("axum::", &["api", "commands"]),

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
-use peer_flow::login::login_checks::{check_secret, is_loopback};
+use peer_flow::login::checks::{check_secret, is_loopback};
 use peer_replication::check::finding::{Check, Finding};
 use peer_replication::check::{CheckRequest, TableFacts, overlap};
 use peer_replication::diagnostic::ErrorCode;

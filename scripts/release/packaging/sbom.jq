@@ -1,6 +1,8 @@
 # Turns the lines "NAME vVERSION|LICENCE|" of `cargo tree` into a CycloneDX document. The first line is peer itself.
+# The other crates of the workspace are part of it, and are omitted.
 [
   inputs
+  | select(test("^peer-\\S+ v\\S+ \\(/") | not)
   | capture("^(?<name>\\S+) v(?<version>[^ |]+)[^|]*\\|(?<licence>[^|]*)")
   | {
       type: "library",

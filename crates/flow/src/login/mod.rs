@@ -1,7 +1,7 @@
 //! What a login to any kind of server needs: this machine's secrets, and the verification of certificates.
 
+pub mod checks;
 pub mod credentials;
-pub mod login_checks;
 pub mod secrets;
 mod server_trust;
 mod verifier;

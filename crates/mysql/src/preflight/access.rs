@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use itertools::Itertools;
-use peer_flow::login::login_checks::{is_loopback, section};
+use peer_flow::login::checks::{is_loopback, section};
 use peer_replication::check::finding::{Check, Finding, Severity};
 use peer_replication::check::{BINLOG_PRIVILEGES, ConnectFailure, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use peer_replication::diagnostic::redactable::Redactable;

@@ -19,7 +19,7 @@ pub(crate) mod source_values;
 mod standbys;
 
 use futures_util::future::BoxFuture;
-use peer_flow::login::login_checks::check_secret;
+use peer_flow::login::checks::check_secret;
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
 use peer_replication::job::{JobSpec, StartPoint};

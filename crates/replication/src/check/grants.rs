@@ -14,7 +14,7 @@ use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::fault::Fault;
 use crate::job::database::{DatabaseSpec, address};
 use crate::job::kafka::commands::acl_commands;
-use crate::job::kafka::kafka_sink::KafkaSink;
+use crate::job::kafka::sink::KafkaSink;
 use crate::job::spec::{JobSpec, MysqlSink, SinkSpec, StartPoint};
 use crate::scope::pattern::NamePattern;
 use crate::scope::protected_schemas::{shadow_schema, trial_schema};

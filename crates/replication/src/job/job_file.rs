@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::ddl::policy::DdlAction;
 use crate::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
-use crate::job::kafka::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression};
+use crate::job::kafka::sink::{KafkaSink, LargeTransactionPolicy, RecordCompression};
 use crate::job::spec::{
     ApplySpec, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, Preferences,
     SinkSpec, SourceSpec, StartPoint, ThreadLimit,

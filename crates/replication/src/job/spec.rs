@@ -15,7 +15,7 @@ use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::fault::Fault;
 use crate::ids::JobName;
 use crate::job::database::DatabaseSpec;
-use crate::job::kafka::kafka_sink::KafkaSink;
+use crate::job::kafka::sink::KafkaSink;
 use crate::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
 use crate::scope::job_scope::JobScope;
 use crate::scope::protected_schemas::META_SCHEMA_DEFAULT;

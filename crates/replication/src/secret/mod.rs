@@ -1,7 +1,7 @@
 //! Which secrets a machine holds, and what they may be used for. No password appears here.
 
-mod secret_inventory;
-mod secret_policy;
+mod inventory;
+mod policy;
 
-pub use secret_inventory::SecretInventory;
-pub use secret_policy::{SecretPolicy, SecretUse};
+pub use inventory::SecretInventory;
+pub use policy::{SecretPolicy, SecretUse};

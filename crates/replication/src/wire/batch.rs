@@ -21,9 +21,9 @@ use crate::stream::transaction_set::{PositionError, TransactionSet};
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
+use crate::wire::json::{catalog_json, ddl_json, scope_json};
 use crate::wire::resync_head::ResyncHead;
 use crate::wire::txn_head::{ChangeHead, DetailsHead, GtidHead, ImageHead, TxnHead};
-use crate::wire::weight::{catalog_json, ddl_json, scope_json};
 
 /// Maximum uncompressed size of a batch, which must hold an UPDATE of the largest supported row. It bounds the memory that one
 /// peer can make another allocate. The value is an estimate: four times the default `max_allowed_packet` of 64 MiB, which leaves

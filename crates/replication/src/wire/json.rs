@@ -12,6 +12,10 @@ use bincode::error::{DecodeError, EncodeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::stream::catalog::Catalog;
+use crate::stream::schema_change::Ddl;
+use crate::stream::scope_change::ScopeChange;
+
 /// A value that is sent as JSON text. It is boxed because jobs and reports are much larger than a message's other fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Json<T>(Box<T>);
@@ -54,6 +58,18 @@ impl<'de, Context, T: DeserializeOwned> BorrowDecode<'de, Context> for Json<T> {
     fn borrow_decode<D: BorrowDecoder<'de, Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         Self::decode(decoder)
     }
+}
+
+pub(crate) fn ddl_json(ddl: &Ddl) -> String {
+    serde_json::to_string(ddl).expect("a schema change has only text keys")
+}
+
+pub(crate) fn catalog_json(catalog: &Catalog) -> String {
+    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
+}
+
+pub(crate) fn scope_json(change: &ScopeChange) -> String {
+    serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }
 
 #[cfg(test)]

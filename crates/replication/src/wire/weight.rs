@@ -4,13 +4,11 @@
 
 use peer_schema::row::{Change, Key, Row};
 
-use crate::stream::catalog::Catalog;
 use crate::stream::item::Item;
 use crate::stream::log_details::LogDetails;
 use crate::stream::resync_step::StepContent;
-use crate::stream::schema_change::Ddl;
-use crate::stream::scope_change::ScopeChange;
 use crate::wire::frame::DATA_BYTES_MAX;
+use crate::wire::json::{catalog_json, ddl_json, scope_json};
 
 /// Maximum overhead of an item, excluding its texts, keys and rows: all varints at their longest.
 const ITEM_BYTES: usize = 128;
@@ -99,16 +97,4 @@ fn details_bytes(details: &LogDetails) -> usize {
 
 fn schema_bytes(table: &peer_schema::table::TableSchema) -> usize {
     serde_json::to_string(table).map_or(DATA_BYTES_MAX, |json| json.len())
-}
-
-pub(crate) fn ddl_json(ddl: &Ddl) -> String {
-    serde_json::to_string(ddl).expect("a schema change has only text keys")
-}
-
-pub(crate) fn catalog_json(catalog: &Catalog) -> String {
-    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
-}
-
-pub(crate) fn scope_json(change: &ScopeChange) -> String {
-    serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
 use itertools::Itertools;
-use peer_flow::login::login_checks;
+use peer_flow::login::checks;
 use peer_replication::check::circular::{self, rings_with};
 use peer_replication::check::finding::{Check, Finding};
 use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
@@ -48,7 +48,7 @@ pub fn check_target<'a>(
         let mut report = CheckReport::default();
         let findings = &mut report.findings;
         let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
-        findings.push(login_checks::check_secret(spec, endpoint, "target"));
+        findings.push(checks::check_secret(spec, endpoint, "target"));
         let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
             findings.push(pair::check_endpoints(spec));
             return Ok(report);

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::job::database::address;
-use crate::job::kafka::kafka_sink::KafkaSink;
+use crate::job::kafka::sink::KafkaSink;
 
 pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];

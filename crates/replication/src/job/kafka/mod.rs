@@ -1,11 +1,11 @@
 //! The settings of a Kafka sink: brokers, topics and record formats.
 
 pub mod commands;
-pub(crate) mod kafka_sink;
+pub(crate) mod sink;
 pub(crate) mod spec;
 pub mod topic;
 
-pub use kafka_sink::{KafkaSink, LargeTransactionPolicy, MESSAGE_BYTES_DEFAULT, RecordCompression, SaslMechanism, TopicSettings};
+pub use sink::{KafkaSink, LargeTransactionPolicy, MESSAGE_BYTES_DEFAULT, RecordCompression, SaslMechanism, TopicSettings};
 pub use spec::{
     BinaryMode, CanalSpec, ColumnLists, ContextHeaders, DebeziumSpec, DebeziumVersion, DecimalMode, EnumMode, MaxwellSpec,
     NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ZeroDates,
