@@ -1,7 +1,7 @@
 //! Accepts connections from other peers, and the streams that they open on any connection.
 //!
 //! `endpoint` starts it and receives the streams in its `Incoming`. Each connection and each hello is a tracked task with a
-//! timeout. Their numbers are bounded by `handshakes`, [`CONNECTIONS_MAX`] and the stream limit of `quic`. While the queue is
+//! timeout. Their numbers are bounded by `handshakes`, `CONNECTIONS_MAX` and the stream limit of `quic`. While the queue is
 //! full, new streams get no answer, so the other side waits or times out. Refusals are logged at most once per reason every 10 s.
 
 use std::collections::HashMap;

@@ -78,7 +78,7 @@ impl DigesterPool {
     /// Answers a request about a table in the given database.
     ///
     /// # Errors
-    /// Same as [`RowDigester::answer`].
+    /// Same as `RowDigester::answer`.
     pub fn answer<'a>(
         &'a self,
         spec: &'a DatabaseSpec,

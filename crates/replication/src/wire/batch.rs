@@ -100,7 +100,7 @@ impl BatchEncoder {
 }
 
 /// Encodes items and compresses them according to `compression`. The result fits in a data frame if the sum of the items'
-/// [`item_bytes`] does. A longer result is split by `pieces`.
+/// `item_bytes` does. A longer result is split by `pieces`.
 ///
 /// # Errors
 /// [`WireError::TooLong`] if the items exceed [`BATCH_BYTES_MAX`] before compression, since the receiver would reject them.
