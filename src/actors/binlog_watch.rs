@@ -67,7 +67,7 @@ pub(crate) fn source_peer(record: &JobRecord, view: &ClusterView) -> Option<Node
 fn needs_binlog(record: &JobRecord) -> bool {
     let is_ignored = record
         .newest_spec()
-        .is_some_and(|(_, entry)| entry.spec["source"]["endpoint"]["ignores_binlog"] == true);
+        .is_some_and(|(_, entry)| entry.spec["source"]["binlog"] == false);
     record.is_alive()
         && !is_ignored
         && !Cutover::is_retired(record)

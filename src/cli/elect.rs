@@ -29,7 +29,7 @@ use crate::commands::ResponseText;
 use crate::commands::cluster::elect::{Elect, check_candidate};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::config::job_endpoint::host_and_port;
+use crate::config::job::host_and_port;
 use crate::telemetry::terminal;
 
 /// A shell script that runs in COMMAND's process group. When it reads a line on stdin, it sends SIGTERM to the group. On EOF it

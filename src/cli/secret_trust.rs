@@ -9,7 +9,7 @@ use peer_mysql::login::{issued_certificate, server_certificate};
 
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
-use crate::config::job_endpoint::host_and_port;
+use crate::config::job::host_and_port;
 use crate::telemetry::terminal;
 
 #[derive(Clone, Debug, Args)]

@@ -1,12 +1,11 @@
 //! A TOML document as a tree that records the position of every key and value, together with a list of faults.
 //!
-//! `config::cluster` and `config::job` read their keys through `Section`. Each getter records a fault instead of failing, so that
+//! `config::cluster` reads its keys through `Section`. Each getter records a fault instead of failing, so that
 //! one pass finds all faults. This module does not interpret the keys. Faults never include the values of secret keys.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use peer_replication::text::{SIZE_FORM, TIME_FORM, format_size, format_time, parse_size, parse_time};
+use peer_replication::text::{SIZE_FORM, format_size, parse_size};
 use toml::de::{DeTable, DeValue};
 
 use crate::config::fault_list::{Codes, FaultList, Located, Node};
@@ -20,11 +19,6 @@ pub(crate) fn parse<'a>(text: &'a str, codes: Codes) -> (DeTable<'a>, FaultList)
         faults.syntax(at, error.message());
     }
     (table.into_inner(), faults)
-}
-
-/// Returns the value that `choices` maps `word` to.
-pub(crate) fn lookup_choice<T: Copy>(word: &str, choices: &[(&str, T)]) -> Option<T> {
-    choices.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
 }
 
 pub(crate) struct Section<'t, 'a> {
@@ -56,19 +50,6 @@ impl<'t, 'a> Section<'t, 'a> {
             None => Self::open(path, None, None, known, faults),
             Some(node) => Self::new(path, node, known, faults),
         }
-    }
-
-    /// Opens each table of an array of tables.
-    pub(crate) fn sections(&self, key: &str, known: &[&str], faults: &mut FaultList) -> Vec<Self> {
-        let path = self.full_key(key);
-        let Some(node) = self.node(key) else { return Vec::new() };
-        let Some(items) = node.get_ref().as_array() else {
-            let fix = format!("[[{path}]]");
-            faults.wrong_type(&path, node, &format!("an array of tables, `{fix}`"), &fix);
-            return Vec::new();
-        };
-        let open = |(at, item): (usize, &'t Node<'a>)| Self::new(format!("{path}[{}]", at + 1), item, known, faults);
-        items.iter().enumerate().map(open).collect()
     }
 
     /// Opens each subtable of a table with user-defined keys, and returns it with its name and position.
@@ -104,14 +85,6 @@ impl<'t, 'a> Section<'t, 'a> {
             faults.wrong_type(&path, node, "a table", &format!("[{path}]"));
         }
         Self::open(path, Some(node.span().start), table, known, faults)
-    }
-
-    pub(crate) fn is_present(&self) -> bool {
-        self.at.is_some()
-    }
-
-    pub(crate) fn location(&self) -> (String, Option<usize>) {
-        (self.path.clone(), self.at)
     }
 
     pub(crate) fn full_key(&self, key: &str) -> String {
@@ -213,19 +186,6 @@ impl<'t, 'a> Section<'t, 'a> {
         value.map(|value| self.found(key, node, value))
     }
 
-    /// Reads a duration within `bounds`.
-    pub(crate) fn time(
-        &self,
-        key: &str,
-        bounds: (Duration, Duration),
-        example: &str,
-        faults: &mut FaultList,
-    ) -> Option<Located<Duration>> {
-        let expected = format!("{TIME_FORM}, from {} to {}", format_time(bounds.0), format_time(bounds.1));
-        let parse = |text: &str| parse_time(text).filter(|time| (bounds.0..=bounds.1).contains(time));
-        self.unit(key, parse, &expected, example, faults)
-    }
-
     /// Reads a size in bytes within `bounds`.
     pub(crate) fn size(&self, key: &str, bounds: (u64, u64), example: &str, faults: &mut FaultList) -> Option<u64> {
         let expected = format!("{SIZE_FORM}, from {} to {}", format_size(bounds.0), format_size(bounds.1));
@@ -241,31 +201,6 @@ impl<'t, 'a> Section<'t, 'a> {
         let expected = format!("one of {}", words.join(", "));
         faults.invalid_text(&found, &expected, &format!("{key} = \"{}\"", words[0]));
         None
-    }
-
-    /// Reads a keyword, and returns the value that `choices` maps it to.
-    pub(crate) fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> Option<T> {
-        let found = self.word(key, &choices.iter().map(|(word, _)| *word).collect::<Vec<_>>(), faults)?;
-        lookup_choice(&found.value, choices)
-    }
-
-    pub(crate) fn choice_or_default<T: Copy + Default>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> T {
-        self.choice(key, choices, faults).unwrap_or_default()
-    }
-
-    pub(crate) fn flag_or(&self, key: &str, default: bool, faults: &mut FaultList) -> bool {
-        self.flag(key, faults).map_or(default, |found| found.value)
-    }
-
-    pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Located<bool>> {
-        let node = self.node(key)?;
-        match node.get_ref().as_bool() {
-            Some(value) => Some(self.found(key, node, value)),
-            None => {
-                faults.wrong_type(&self.full_key(key), node, "true or false", &format!("{key} = true"));
-                None
-            }
-        }
     }
 
     /// Reads a list of strings, and reports each element of another type.

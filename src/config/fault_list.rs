@@ -167,6 +167,10 @@ impl FaultList {
         self.add(at, fault);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.faults.is_empty()
+    }
+
     /// Returns the value if there are no faults, or else all faults in file order.
     pub(crate) fn finish<T>(mut self, value: Option<T>) -> Result<T, Faults> {
         self.faults.sort_by_key(|(at, _)| *at);

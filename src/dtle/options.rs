@@ -5,7 +5,6 @@ use std::mem::swap;
 
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::StartPoint;
-use peer_replication::job::job_file::start_value;
 use serde_json::json;
 
 use crate::dtle::conversion::Conversion;
@@ -229,7 +228,7 @@ fn start(options: &mut Fields<'_>, given: Option<&StartPoint>, conversion: &mut 
     }
     if let Some(given) = given {
         conversion.file.comment("The position at which DTLE stopped.");
-        conversion.file.key("start", start_value(given));
+        conversion.file.key("start", given);
         return false;
     }
     for (line, option, _) in starts.iter().skip(1) {

@@ -7,6 +7,7 @@ use peer_cluster::job_table::operations::{self, Actor};
 use peer_cluster::record_admission::admit;
 use peer_replication::check::JobGrants;
 use peer_replication::ddl::{ReplicatedNames, statement};
+use peer_replication::job::document::to_document;
 use peer_replication::text::Label;
 use peer_schema::definition::{
     ChangeIntent, Circumstances, DdlSession, ServerVersion, SqlCollation, StatementContext, TableChange, TableDefinition,
@@ -101,8 +102,11 @@ pub(super) fn definition(data: &[u8]) {
 pub(super) fn job(data: &[u8]) {
     if let Ok(spec) = parse_job(&String::from_utf8_lossy(data)) {
         let _ = JobGrants::new(&spec);
-        let stored = serde_json::to_value(&spec).expect("a job has only text keys");
-        assert_eq!(serde_json::from_value(stored).ok(), Some(spec), "a job is stored as itself");
+        assert_eq!(
+            serde_json::from_value(to_document(&spec)).ok(),
+            Some(spec),
+            "a job is stored as itself"
+        );
     }
 }
 

@@ -85,7 +85,7 @@ fn plan_previews_a_submit_without_changing_anything() {
     write(job("3 MB/s", "paris", ""));
     let plan = agreed_plan(peers.peer("sh-1"), path);
     assert_eq!((&plan["result"], &plan["version"]), (&"update".into(), &1.into()));
-    assert_eq!(plan["differences"][0]["path"], "link.rate_bytes");
+    assert_eq!(plan["differences"][0]["path"], "link.rate");
     assert_eq!(plan["differences"][0]["impact"], "live", "nothing of it was ever placed");
     assert_eq!(peer.status("orders").unwrap()["version"], 1, "a plan changes no job");
 

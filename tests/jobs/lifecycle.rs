@@ -3,12 +3,13 @@
 //! One test per row of the table of scenarios that people come with; the laws themselves are in `peer_cluster::job_table::merge`.
 
 use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
-use peer::config::job_set::parse_settings;
+use peer::config::job::parse_settings;
 use peer_cluster::job_table::merge::{EffectiveState, PAST_MAX, effective, hash, merge};
 use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResult};
 use peer_cluster::job_table::versions::{PAST_SPEC_BYTES_MAX, VersionError};
 use peer_cluster::job_table::{Claim, HoldKind, JobRecord};
 use peer_replication::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
+use peer_replication::text::parse_rate;
 use serde_json::{Value, json};
 
 /// One side of the partition: its copy of the record, and the operator there.
@@ -121,10 +122,11 @@ fn partitioned() -> (Side, Side) {
 }
 
 fn spec(target: &str, rate: u64) -> Value {
-    json!({
-        "name": "orders", "sink": {"endpoint": {"host": target}},
-        "link": {"rate_bytes": rate}, "apply": {"group_transactions": 1000},
-    })
+    let mut document = json!({"name": "orders", "sink": {"host": target}, "apply": {"group_transactions": 1000}});
+    if rate > 0 {
+        document["link"] = json!({"rate": format!("{rate} B/s")});
+    }
+    document
 }
 
 /// The partition heals: whoever hears whom first, and however often, both sides hold the same record.
@@ -145,8 +147,8 @@ fn heal(a: &mut Side, b: &mut Side) -> EffectiveState {
 fn run_of(effective: EffectiveState) -> (String, u64, bool) {
     match effective {
         EffectiveState::Run(run) => (
-            run.spec["sink"]["endpoint"]["host"].as_str().unwrap().to_owned(),
-            run.spec["link"]["rate_bytes"].as_u64().unwrap(),
+            run.spec["sink"]["host"].as_str().unwrap().to_owned(),
+            run.spec["link"]["rate"].as_str().map_or(0, |rate| parse_rate(rate).unwrap()),
             run.is_conflict,
         ),
         other => panic!("expected a running job, found {other:?}"),

@@ -1,6 +1,6 @@
 //! The generated pages in `docs/reference`, the schema of the job file, and the job files and command lines in the documentation.
 //!
-//! `job-file.md` is generated from `job.schema.json`, `commands.md` from the definition of the command line, and `metrics.md` from
+//! `job.schema.json` and `job-file.md` are generated from `JobSpec` and the update plan, `commands.md` from the definition of the command line, and `metrics.md` from
 //! the metrics catalogue. A test fails when a page is out of date; `REFERENCE=write cargo test --test integration project::reference` rewrites the pages.
 
 use std::collections::BTreeSet;
@@ -11,11 +11,15 @@ use clap::{Command, CommandFactory, Parser};
 use peer::cli::args::{Cli, CliCommand, definition};
 use peer::config::job::parse_job;
 use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
+use peer_replication::job::json_schema;
+use peer_replication::job::update_plan::{settable_keys, usual_impact};
+use peer_replication::serialization::Quantity;
+use serde::Deserialize;
 use serde_json::Value;
 
 const JOB_FILE_HEAD: &str = r#"# Job file reference
 
-<!-- Generated from job.schema.json by tests/project/reference.rs. Edit the schema, not this page. -->
+<!-- Generated from `JobSpec` by tests/project/reference.rs. Edit the doc comments of its fields, not this page. -->
 
 A job file is a TOML file of at most 256 KiB. Unknown keys are errors. `peer init` writes a first job file, and the folder
 `examples/jobs` has a complete job for each common task.
@@ -66,20 +70,32 @@ Every peer reports the state of all jobs and peers, so aggregate those metrics w
 |---|---|---|---|
 ";
 
-const CHANGES: [&str; 6] = ["live", "restart", "copy_tables", "new_copy", "refused", "new_job"];
+/// The first sections of job-file.md. Any other table follows them.
+const SECTION_ORDER: &str = "source secret start snapshot tables to exclude filter mysql-sink on-ddl kafka-sink topics debezium canal \
+    maxwell link apply verify constraint affinity spread target restart reschedule";
+
+#[test]
+fn job_schema_is_up_to_date() {
+    assert_up_to_date("docs/reference/job.schema.json", &format!("{:#}\n", json_schema()));
+}
 
 #[test]
 fn job_file_page_is_up_to_date() {
-    let schema = schema();
-    let mut page = format!("{JOB_FILE_HEAD}\n## Top level\n\n{}", key_table(&schema, &schema));
-    let sections = strings(&schema["x-sections"]);
-    for (name, definition) in schema["definitions"].as_object().unwrap() {
-        let is_listed = sections.contains(&name.as_str());
-        assert_eq!(is_listed, is_table(definition), "x-sections must list the tables: {name}");
-    }
-    for name in sections {
-        let table = &schema["definitions"][name];
-        let (title, keys) = (table["title"].as_str().unwrap(), key_table(&schema, table));
+    let schema = json_schema();
+    let mut page = format!("{JOB_FILE_HEAD}\n## Top level\n\n{}", key_table(&schema, &schema, ""));
+    let mut sections = Vec::new();
+    collect_sections(&schema, &schema, "", &mut sections);
+    sections.sort_by_key(|(name, _)| {
+        SECTION_ORDER
+            .split(' ')
+            .position(|listed| listed == name)
+            .unwrap_or(usize::MAX)
+    });
+    sections.dedup_by_key(|(name, _)| name.clone());
+    for (name, path) in sections {
+        let table = &schema["definitions"][&name];
+        let title = table["title"].as_str().unwrap();
+        let keys = key_table(&schema, table, &path);
         page.push_str(&format!(
             "\n## <a id=\"{name}\"></a>{title}\n\n{}\n\n{keys}",
             description(table)
@@ -115,10 +131,10 @@ fn metrics_page_is_up_to_date() {
 
 #[test]
 fn json_schema_matches_the_job_parser() {
-    let schema = schema();
+    let schema = json_schema();
     let mut probed = BTreeSet::new();
     compare_with_parser(&schema, &schema, "@", &mut probed);
-    let sections = strings(&schema["x-sections"]);
+    let sections = schema["definitions"].as_object().unwrap();
     assert_eq!(probed.len(), sections.len() + 1, "a table is unreachable; reached {probed:?}");
 }
 
@@ -267,10 +283,6 @@ fn peer_commands(line: &str) -> Vec<Vec<String>> {
 
 // --- the schema
 
-fn schema() -> Value {
-    serde_json::from_str(&fs::read_to_string(in_repository("docs/reference/job.schema.json")).unwrap()).unwrap()
-}
-
 fn strings(list: &Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
@@ -308,10 +320,10 @@ fn compare_with_parser(schema: &Value, node: &Value, template: &str, probed: &mu
     assert_parser_offers(&template, "zzz", properties.keys().map(String::as_str).collect());
     for (key, property) in properties {
         let property = resolved(schema, property);
-        let forms = property["oneOf"].as_array().filter(|_| !is_table(&property));
+        let forms = property["anyOf"].as_array().filter(|_| !is_table(&property));
         for form in forms.cloned().unwrap_or_else(|| vec![property.clone()]) {
-            // The parser checks `operator` only in a complete block.
-            if form["enum"].is_array() && key != "operator" {
+            // The error for an invalid `kind` also lists the kinds of the other tables.
+            if form["enum"].is_array() && key != "kind" {
                 assert_parser_offers(&template, key, strings(&form["enum"]));
             }
             compare_with_parser(schema, &form, &template.replace('@', &format!("{key} = {{ @ }}")), probed);
@@ -329,7 +341,7 @@ fn assert_parser_offers(template: &str, key: &str, in_schema: Vec<&str>) {
     let Some(list) = about_key.find_map(|fault| fault.expected.strip_prefix("one of ")) else {
         panic!("the parser lists no alternatives for {text}: {faults}");
     };
-    let in_parser: BTreeSet<&str> = list.split(", ").collect();
+    let in_parser: BTreeSet<&str> = list.split(", or ").next().unwrap().split(", ").collect();
     let in_schema: BTreeSet<&str> = in_schema.into_iter().collect();
     assert_eq!(
         in_parser, in_schema,
@@ -339,16 +351,34 @@ fn assert_parser_offers(template: &str, key: &str, in_schema: Vec<&str>) {
 
 // --- job-file.md
 
+/// Collects the name of each table below `node`, with a key that leads to it.
+fn collect_sections(schema: &Value, node: &Value, path: &str, sections: &mut Vec<(String, String)>) {
+    if let Some(reference) = node["$ref"].as_str() {
+        sections.push((reference.trim_start_matches("#/definitions/").to_owned(), path.to_owned()));
+    }
+    let node = resolved(schema, node);
+    for (key, property) in node["properties"].as_object().into_iter().flatten() {
+        collect_sections(schema, property, &key_path(path, key), sections);
+    }
+    for form in node["anyOf"].as_array().into_iter().flatten().chain(node.get("items")) {
+        collect_sections(schema, form, path, sections);
+    }
+}
+
+fn key_path(table: &str, key: &str) -> String {
+    format!("{table}.{key}").trim_start_matches('.').to_owned()
+}
+
 /// Lists the required keys first, and each group in alphabetical order.
-fn key_table(schema: &Value, table: &Value) -> String {
+fn key_table(schema: &Value, table: &Value, path: &str) -> String {
     let required = strings(&table["required"]);
+    let refused = strings(&table["propertyNames"]["not"]["enum"]);
     let mut keys: Vec<(&String, &Value)> = table["properties"].as_object().unwrap().iter().collect();
-    // The schema `false` marks a key that the parser knows only to refuse it.
-    keys.retain(|(_, property)| property.is_object());
+    keys.retain(|(key, _)| !refused.contains(&key.as_str()));
     keys.sort_by_key(|(key, _)| (!required.contains(&key.as_str()), key.to_string()));
     let mut text = "| Key | Description | Default | Change |\n|---|---|---|---|\n".to_owned();
     for (key, property) in keys {
-        let cells = key_cells(schema, key, property, required.contains(&key.as_str()));
+        let cells = key_cells(schema, &key_path(path, key), property, required.contains(&key.as_str()));
         text.push_str(&format!(
             "| `{key}` | {} |\n",
             cells.map(|cell| cell.replace('|', "\\|")).join(" | ")
@@ -357,32 +387,52 @@ fn key_table(schema: &Value, table: &Value) -> String {
     text
 }
 
-fn key_cells(schema: &Value, key: &str, property: &Value, is_required: bool) -> [String; 3] {
-    let node = resolved(schema, property);
+fn key_cells(schema: &Value, path: &str, node: &Value, is_required: bool) -> [String; 3] {
     let required = if is_required { "required" } else { "" };
-    let kind = type_text(schema, property);
-    let Some(change) = node["x-change"].as_str() else {
-        assert!(kind.contains("](#"), "`{key}` needs x-change");
+    let kind = type_text(schema, node);
+    let Some(example) = example(node) else {
+        assert!(kind.contains("](#"), "`{path}` needs an example");
         return [
-            format!("{}<br>Type: {kind}", description(property)),
+            format!("{}<br>Type: {kind}", description(node)),
             required.to_owned(),
             String::new(),
         ];
     };
-    assert!(CHANGES.contains(&change), "`{key}` has an unknown x-change");
-    let example = inline_toml(node["examples"].get(0).expect(key));
-    let default = match (node["x-default"].as_str(), node.get("default")) {
+    let default = match (node["x-default"].as_str().or(node["x-implied"].as_str()), node.get("default")) {
         _ if is_required => required.to_owned(),
         (Some(text), _) => text.to_owned(),
-        (None, Some(value)) => format!("`{}`", inline_toml(value)),
-        (None, None) => "none".to_owned(),
+        (None, Some(value)) if !["[]", "{}", "\"\""].contains(&value.to_string().as_str()) => format!("`{}`", inline_toml(value)),
+        (None, _) => "none".to_owned(),
     };
-    let set = if node["x-set"] == true { "; `peer set`" } else { "" };
+    // Only `name` has no entry in the update plan.
+    let change = usual_impact(path).map_or("new job".to_owned(), |impact| impact.as_str().replace('_', " "));
+    let set = if settable_keys().any(|key| key == path) {
+        "; `peer set`"
+    } else {
+        ""
+    };
+    let key = path.rsplit('.').next().unwrap();
     [
-        format!("{}<br>Type: {kind}<br>Example: `{key} = {example}`", description(&node)),
+        format!(
+            "{}<br>Type: {kind}<br>Example: `{key} = {}`",
+            description(node),
+            inline_toml(&example)
+        ),
         default,
-        format!("{}{set}", change.replace('_', " ")),
+        format!("{change}{set}"),
     ]
+}
+
+/// A boolean or a keyword needs no example of its own: a value other than the default serves.
+fn example(node: &Value) -> Option<Value> {
+    if let Some(example) = node["examples"].get(0) {
+        return Some(example.clone());
+    }
+    if node["type"] == "boolean" {
+        return Some((node["default"] != true).into());
+    }
+    let keywords = node["enum"].as_array()?;
+    keywords.get(1).or(keywords.first()).cloned()
 }
 
 fn description(node: &Value) -> String {
@@ -398,23 +448,27 @@ fn type_text(schema: &Value, node: &Value) -> String {
     if let Some(text) = node["x-type"].as_str() {
         return text.to_owned();
     }
+    if let Ok(quantity) = Quantity::deserialize(&node["x-quantity"]) {
+        return quantity.summary();
+    }
     if is_table(&node) {
         let anchor = node["$ref"].as_str().unwrap().trim_start_matches("#/definitions/");
         return format!("[{}](#{anchor})", node["title"].as_str().unwrap());
     }
-    if let Some(forms) = node["oneOf"].as_array() {
+    if let Some(forms) = node["anyOf"].as_array() {
         let forms: Vec<String> = forms.iter().map(|form| type_text(schema, form)).collect();
         return forms.join(" or ");
     }
-    if let Some(choices) = node["enum"].as_array() {
+    if let Some(choices) = node["enum"].as_array().or(node["allOf"][0]["enum"].as_array()) {
         let choices: Vec<String> = choices.iter().map(|choice| format!("`{choice}`")).collect();
         return choices.join(", ");
     }
-    if let Some(only) = node.get("const") {
-        return format!("`{only}`");
-    }
     match (node["type"].as_str().unwrap(), node.get("minimum"), node.get("maximum")) {
-        ("array", _, _) => format!("array of {}", type_text(schema, &node["items"])),
+        ("array", _, _) => match type_text(schema, &node["items"]).as_str() {
+            "string" => "array of strings".to_owned(),
+            items => format!("array of {items}"),
+        },
+        ("object", _, _) => format!("table of {}s", type_text(schema, &node["additionalProperties"])),
         (kind, Some(minimum), Some(maximum)) => format!("{kind}, {minimum} to {maximum}"),
         (kind, Some(minimum), None) => format!("{kind}, at least {minimum}"),
         (kind, _, _) => kind.to_owned(),

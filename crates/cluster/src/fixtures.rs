@@ -6,6 +6,7 @@ use peer_replication::diagnostic::ErrorCode;
 use peer_replication::fixtures::spec;
 use peer_replication::ids::{Incarnation, JobName, NodeId};
 use peer_replication::job::SinkStatus;
+use peer_replication::job::document::to_document;
 use serde_json::{Value, json};
 
 use crate::alert::incident::Incident;
@@ -103,7 +104,7 @@ fn record(facts: &Value) -> JobRecord {
     let mut spec = spec("orders");
     (spec.source.constraints, spec.sink.constraints) = (Vec::new(), Vec::new());
     let entry = SpecEntry {
-        spec: json!(spec),
+        spec: to_document(&spec),
         ..SpecEntry::default()
     };
     let dot = |counter| Dot {

@@ -9,9 +9,10 @@ use peer_replication::diagnostic::redactable::{Audience, rendered};
 use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{ClusterId, JobName, NodeId};
 use peer_replication::job::database::Secret;
+use peer_replication::job::document::plain_passwords;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::access::provenance::Provenance;
 use crate::access::revocation::RevocationList;
@@ -69,20 +70,15 @@ impl ClusterSnapshot {
     pub fn remove_passwords(&mut self) {
         for record in &mut self.records {
             // Blank the passwords in the registers too, because a running cut-over stores its own copy of the job spec there.
-            record
-                .extra
-                .values_mut()
-                .flat_map(passwords)
-                .for_each(|password| *password = json!(Secret::Text(String::new())));
-            record.past.retain_mut(|past| passwords(&mut past.spec).is_empty());
-            let sections = record.spec.values_mut().filter_map(|entry| entry.spec.as_object_mut());
-            for (side, section) in sections.flatten() {
+            for (_, password) in record.extra.values_mut().flat_map(plain_passwords) {
+                *password = json!(Secret::default());
+            }
+            record.past.retain_mut(|past| plain_passwords(&mut past.spec).is_empty());
+            for (side, password) in record.spec.values_mut().flat_map(|entry| plain_passwords(&mut entry.spec)) {
                 // Truncate the job name, because the name of a secret has at most 64 characters.
                 let name = format!("{:.57}-{side}", record.name.0);
-                for password in passwords(section) {
-                    *password = json!(Secret::Named(name.clone()));
-                    self.secrets.insert(name.clone());
-                }
+                *password = json!(Secret::Named(name.clone()));
+                self.secrets.insert(name);
             }
         }
     }
@@ -298,26 +294,6 @@ fn running_cutover(record: &JobRecord) -> Option<Cutover> {
     Cutover::all(record).find(|cutover| cutover.phase.is_running())
 }
 
-/// Returns the plaintext passwords in a spec. The search works on the JSON form, so it covers every kind of sink as well as
-/// fields added by newer versions.
-fn passwords(value: &mut Value) -> Vec<&mut Value> {
-    let is_plain = |value: &Value| value["text"].as_str().is_some_and(|text| !text.is_empty());
-    match value {
-        Value::Object(fields) => fields
-            .iter_mut()
-            .flat_map(|(key, value)| {
-                if key.ends_with("password") && is_plain(value) {
-                    vec![value]
-                } else {
-                    passwords(value)
-                }
-            })
-            .collect(),
-        Value::Array(items) => items.iter_mut().flat_map(passwords).collect(),
-        _ => Vec::new(),
-    }
-}
-
 fn refusal(found: &str, expected: &str, fix: &str) -> Fault {
     Fault::new(ErrorCode::InvalidSnapshot, "snapshot", found, expected, fix)
 }
@@ -334,7 +310,7 @@ mod tests {
     use crate::job_table::record::{Dot, HoldKind, SpecEntry};
 
     fn job() -> JobRecord {
-        let spec = json!({"sink": {"brokers": [{"password": {"text": "hush"}}]}});
+        let spec = json!({"sink": {"password": "hush"}});
         JobRecord {
             name: JobName("orders".into()),
             incarnation: Incarnation(1),

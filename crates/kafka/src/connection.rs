@@ -42,7 +42,7 @@ pub fn connect(sink: &KafkaSink) -> BoxFuture<'_, Result<KafkaClient, KafkaError
 pub(crate) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
     ProducerSettings {
         transactional_id: sink.transactional_id(),
-        compression: sink.compression.into(),
+        compression: sink.compression.as_str(),
         transaction_timeout: sink.transaction_timeout(),
         record_bytes_max: sink.message_bytes(),
     }

@@ -11,6 +11,7 @@ use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{Inventory, ItemFilter, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply};
 use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobName};
+use peer_replication::job::document::to_document;
 use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
 use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -505,7 +506,7 @@ impl Driver<'_> {
             }
             None => {}
         }
-        let spec = serde_json::json!(failback_of(self.spec, &self.state, StartPoint::Gtid(start)));
+        let spec = to_document(&failback_of(self.spec, &self.state, StartPoint::Gtid(start)));
         self.change(
             &name,
             JobTableChange::Submit {

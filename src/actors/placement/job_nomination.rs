@@ -411,16 +411,11 @@ mod tests {
     }
 
     fn spec(sink_site: &str) -> serde_json::Value {
-        let endpoint =
-            json!({"host": "h", "port": 3306, "user": "u", "password": {"text": ""}, "tls": "preferred", "tls_ca": null});
-        let at = |site: &str| json!([{"attribute": "${node.datacenter}", "operator": "=", "value": site}]);
         json!({
-            "name": "orders", "datacenters": [], "constraints": [],
-            "source": {"endpoint": endpoint, "start": "now", "constraints": []},
-            "sink": {"endpoint": endpoint, "meta_schema": "m", "constraints": at(sink_site)},
+            "name": "orders",
+            "source": {"host": "h", "user": "u", "start": "now"},
+            "sink": {"host": "h", "user": "u", "constraint": [{"attribute": "${node.datacenter}", "value": sink_site}]},
             "tables": [{"schema": "s", "table": "t"}],
-            "link": {"compression": "none", "rate_bytes": 0, "batch_bytes": 1, "batch_delay_ms": 0},
-            "apply": {"group_transactions": 1, "group_bytes": 1},
         })
     }
 
@@ -474,7 +469,7 @@ mod tests {
 
     fn at_rate(site: &str, rate: u64) -> serde_json::Value {
         let mut spec = spec(site);
-        spec["link"]["rate_bytes"] = json!(rate);
+        spec["link"]["rate"] = json!(format!("{rate} B/s"));
         spec
     }
 
@@ -518,7 +513,7 @@ mod tests {
         assert_eq!(nomination.live_change(), None, "once");
 
         let mut third = at_rate("beijing", 7);
-        third["link"]["batch_bytes"] = json!(2);
+        third["link"]["batch_bytes"] = json!("2 B");
         let third = edited(&second, third, 3);
         assert_eq!(feed(&mut nomination, &third, 3), [NominationEffect::StopSink]);
         assert_eq!(nomination.live_change(), None, "it starts again with that");

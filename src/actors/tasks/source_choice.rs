@@ -9,7 +9,7 @@ use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::{Roster, find};
 use peer_cluster::placement::ranking::{Outcome, RankContext, rank_with};
 use peer_replication::ids::NodeId;
-use peer_replication::job::{JobSpec, Task};
+use peer_replication::job::{JobSpec, Task, source_endpoint};
 use tokio::sync::watch;
 
 use crate::actors::job_table::table::JobTable;
@@ -50,11 +50,12 @@ pub(crate) fn source_chooser(
 
 /// Returns the peers that read the job's source for other jobs with the same connection settings.
 fn readers(spec: &JobSpec, table: &TableView) -> Vec<NodeId> {
-    let own = serde_json::to_value(&spec.source.endpoint).unwrap_or_default();
     let reader = |record: &Arc<JobRecord>| {
         let claim = record.claim.as_ref().filter(|claim| !claim.is_released)?;
         let (_, newest) = record.newest_spec()?;
-        let is_same = record.name != spec.name && record.holds.is_empty() && newest.spec["source"]["endpoint"] == own;
+        let is_same = record.name != spec.name
+            && record.holds.is_empty()
+            && source_endpoint(&newest.spec).as_ref() == Some(&spec.source.endpoint);
         claim.source.clone().filter(|_| is_same)
     };
     table.records().filter_map(reader).unique().collect()

@@ -14,6 +14,7 @@ use peer_replication::check::finding::Severity;
 use peer_replication::check::{CheckLine, Checks};
 use peer_replication::diagnostic::{ErrorCode, Faults};
 use peer_replication::job::JobSpec;
+use peer_replication::job::document::to_document;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -22,7 +23,7 @@ use crate::commands::arguments::{JobText, ParsedJob, note_lines};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job::plan::{json_of, update_recheck};
+use crate::commands::job::plan::update_recheck;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{wrapped, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
@@ -93,7 +94,7 @@ async fn check_spec(peer: &PeerHandle, spec: &JobSpec) -> Checks {
     let known = live_job(peer, &spec.name).ok();
     let checks = check_job(peer, spec, known.is_some()).await;
     match known.filter(|old| old.claim.is_some()) {
-        Some(old) => checks.for_update(update_recheck(&old, &json_of(spec), &peer.view())),
+        Some(old) => checks.for_update(update_recheck(&old, &to_document(spec), &peer.view())),
         None => checks,
     }
 }

@@ -29,7 +29,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::status::Status;
 use crate::commands::text::table;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
-use crate::config::job_endpoint::host_and_port;
+use crate::config::job::host_and_port;
 
 /// Maximum members per group, to keep the group's record in the job table small. The value is a guess.
 const MEMBERS_MAX: usize = 32;

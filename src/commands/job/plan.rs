@@ -18,6 +18,7 @@ use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{CheckLine, Checks, ColumnPlan, TablePlan};
 use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::job::JobSpec;
+use peer_replication::job::document::to_document;
 use peer_replication::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
 use peer_replication::scope::ScopeEffect;
 use serde::{Deserialize, Serialize};
@@ -121,7 +122,7 @@ async fn plan_job(peer: &PeerHandle, spec: &JobSpec) -> PlanView {
         plan.faults.extend(rule_update_fault(scope, spec, &own));
     }
     let others = overlap_findings(peer, spec, &own).await;
-    let json = json_of(spec);
+    let json = to_document(spec);
     let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
     (plan.tables, plan.tables_faults) = (tables.tables, tables.faults);
     let mut plan = plan.with_other_jobs(others, begins);
@@ -195,7 +196,7 @@ pub enum PlanResult {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferenceView {
-    /// The key that differs, such as `link.rate_bytes`.
+    /// The key that differs, such as `link.rate`.
     pub path: String,
     pub text: String,
     /// `live`, `restart`, `copy_tables`, `new_copy` or `refused`.
@@ -218,7 +219,7 @@ pub struct TableDigestView {
 fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: &str, as_seen_by: &str) -> PlanView {
     let seen = old.map(|record| view.summary(record));
     let standing = seen.as_ref().map_or(UpdateBase::Fresh, update_base);
-    let json = json_of(spec);
+    let json = to_document(spec);
     let found = old.map_or_else(Vec::new, |old| update_differences(old, &json, standing));
     let faults = refusals(&spec.name.0, &found);
     let claim = seen.as_ref().and_then(|seen| seen.claim);
@@ -261,7 +262,7 @@ fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
     let costly = differences.iter().filter(|found| found.impact.is_refused());
     let fault = |found: &Difference| {
         let (expected, fix) = match found.path.as_str() {
-            "sink.endpoint.host" | "sink.endpoint.port" => (
+            "sink.host" | "sink.port" => (
                 "a job that is not running",
                 format!("`peer stop {job}`, then submit the update, then `peer resume {job}`"),
             ),
@@ -309,7 +310,7 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
 /// Repeats the database checks that an update affects. Returns their warnings, or refuses the update if a check fails.
 /// Skips the checks if the update is already refused for another reason.
 pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
-    let json = json_of(spec);
+    let json = to_document(spec);
     let view = peer.view();
     if !update_faults(old, &json, &view).is_empty() {
         return Ok(Vec::new());
@@ -510,10 +511,6 @@ fn impact(word: &str) -> &str {
     word.parse().map_or(word, |impact: Impact| impact.text())
 }
 
-pub(crate) fn json_of(spec: &JobSpec) -> Value {
-    serde_json::to_value(spec).expect("a spec has only text keys")
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -545,7 +542,7 @@ mod tests {
             author: "a person".into(),
             at: "t".into(),
         };
-        let json = serde_json::to_value(spec).expect("json");
+        let json = to_document(spec);
         match operations::submit(None, &JobName("orders".into()), json, JobInstanceId("1".into()), &mut actor) {
             Ok(WriteResult::Changed(record)) => record,
             other => panic!("{other:?}"),
@@ -627,7 +624,7 @@ mod tests {
         assert_eq!(plan.differences.len(), 1);
         assert_eq!(
             (plan.differences[0].path.as_str(), plan.differences[0].impact.as_str()),
-            ("link.rate_bytes", "live")
+            ("link.rate", "live")
         );
         let sink = sink_of(&plan);
         assert_eq!(sink.running.as_deref(), Some("bj-2"));
@@ -648,7 +645,7 @@ mod tests {
         ];
         for (spec, code) in cases {
             let plan = plan(&spec, Some(&old));
-            let json = serde_json::to_value(&spec).expect("json");
+            let json = to_document(&spec);
             assert_eq!(plan.faults, update_faults(&old, &json, &view()));
             assert_eq!(plan.faults.first().map(|fault| fault.code), code);
             assert_eq!(plan.result == PlanResult::Refused, code.is_some());
@@ -657,13 +654,13 @@ mod tests {
 
     #[test]
     fn rejected_fields_show_fixes() {
-        let spec = serde_json::to_value(spec("a", "0")).expect("json");
+        let spec = to_document(&spec("a", "0"));
         let faults = |new: &Value, standing| refusals("orders", &differences(&spec, new, standing));
         let mut new = spec.clone();
         new["tables"] = serde_json::json!([{"schema": "s", "table": "u"}]);
         new["sink"]["meta_schema"] = "other".into();
         new["source"]["start"] = "now".into();
-        new["link"]["batch_bytes"] = 9.into();
+        new["link"]["batch_bytes"] = "9 B".into();
         for standing in [UpdateBase::Running, UpdateBase::Idle] {
             let found = faults(&new, standing);
             let codes: Vec<ErrorCode> = found.iter().map(|fault| fault.code).collect();
@@ -675,7 +672,7 @@ mod tests {
         }
         assert!(faults(&new, UpdateBase::Fresh).is_empty());
         let mut moved = spec.clone();
-        moved["sink"]["endpoint"]["host"] = "c".into();
+        moved["sink"]["host"] = "c".into();
         assert!(faults(&moved, UpdateBase::Running)[0].fix.contains("peer stop orders"));
         assert!(faults(&moved, UpdateBase::Idle).is_empty());
     }

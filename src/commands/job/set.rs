@@ -16,7 +16,7 @@ use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, check_references, next_version};
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
-use crate::config::job_set::parse_settings;
+use crate::config::job::parse_settings;
 
 /// Change settings of a running job
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ use peer_replication::check::{CheckLine, Side};
 use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use peer_replication::job::JobSpec;
+use peer_replication::job::document::to_document;
 use peer_replication::job::spec_diff::differences;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -32,7 +33,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
 use crate::commands::job::check;
-use crate::commands::job::plan::{check_update, json_of, spec_with_progress, update_faults, warnings_or_refusal};
+use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
 use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::job_change::{live_job, refuse_during_switch};
 use crate::commands::target::target_error;
@@ -148,7 +149,7 @@ impl Submit {
         // Check the databases before reading the job table, because the check takes seconds and the job table may change
         // meanwhile.
         let warnings = self.check(peer, spec).await?;
-        let json = json_of(spec);
+        let json = to_document(spec);
         check_references(peer, &json)?;
         match live_job(peer, &spec.name) {
             Ok(old) if self.update => refuse_update(peer, &old, &json).await?,
@@ -175,7 +176,7 @@ impl Submit {
         expect_version: Option<u64>,
         warnings: Vec<CheckLine>,
     ) -> Result<SubmitView, CommandError> {
-        let json = json_of(spec);
+        let json = to_document(spec);
         let instance = peer.new_instance();
         let known = peer.record(&spec.name);
         let old = known.clone().filter(|record| record.is_alive());
@@ -309,7 +310,7 @@ fn submit_error(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -
 fn exists_error(spec: &JobSpec, old: &JobRecord) -> CommandError {
     let found = old.version();
     let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
-        differences(&entry.spec, &with_resyncs(json_of(spec), old))
+        differences(&entry.spec, &with_resyncs(to_document(spec), old))
     });
     CommandError::exists(Fault::new(
         ErrorCode::JobExists,

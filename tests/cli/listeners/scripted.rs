@@ -27,7 +27,7 @@ use peer::commands::placement::{PlacementSummaryView, PlacementView};
 use peer::commands::target::TargetView;
 use peer::commands::{Command, CommandResponse, CommandRunner, ResponseFuture};
 use peer::config::job::parse_job;
-use peer::config::job_set::parse_settings;
+use peer::config::job::parse_settings;
 use peer_cluster::access::{AuditEntry, Caller, Role, TokenRefusal};
 use peer_cluster::health::evaluation::JobHealth;
 use peer_cluster::health::{Desired, JobPhase};
@@ -218,13 +218,9 @@ fn planned(text: &str) -> PlanView {
         )
     };
     let (result, differences, faults) = if text.contains("moved") {
-        (
-            PlanResult::Refused,
-            vec![difference("sink.endpoint.host", "refused")],
-            vec![fault()],
-        )
+        (PlanResult::Refused, vec![difference("sink.host", "refused")], vec![fault()])
     } else if text.contains("other") {
-        (PlanResult::Update, vec![difference("link.rate_bytes", "restart")], Vec::new())
+        (PlanResult::Update, vec![difference("link.rate", "restart")], Vec::new())
     } else {
         (PlanResult::Unchanged, Vec::new(), Vec::new())
     };

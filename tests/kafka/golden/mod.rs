@@ -15,6 +15,7 @@ use peer_kafka::format::{ChunkPosition, Encoder, FormatError, Record, RecordSour
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_replication::stream::{DdlKind, TransactionId};
 use peer_schema::table::{SchemaId, TableSchema};
+use strum::VariantArray;
 
 use comparison::{TextRecord, compare, members};
 use file::GoldenFile;
@@ -208,7 +209,8 @@ async fn first_images(format: RecordFormat) -> BTreeMap<(String, u32), String> {
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn copy_and_stream_encode_a_row_identically() {
-    for (word, format) in RecordFormat::ALL {
+    for format in RecordFormat::VARIANTS {
+        let word = format.as_str();
         let rows = first_images(*format).await;
         let streamed: Vec<_> = rows.iter().filter(|((_, id), _)| (100..200).contains(id)).collect();
         assert_eq!(streamed.len(), 48, "{word}");

@@ -38,7 +38,7 @@ impl PrecedingJobs {
             .collect();
         let home = sources(spec);
         let writes_home = |spec: &&Value| {
-            let sink = &spec["sink"]["endpoint"];
+            let sink = &spec["sink"];
             home.iter().any(|(host, port)| {
                 sink["port"] == *port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == *host)
             })
@@ -98,7 +98,7 @@ pub fn guard_context<'a>(
 ) -> GuardContext {
     let has_guard = |record: &&JobRecord| {
         let newest = record.newest_spec().filter(|_| record.is_alive());
-        newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)
+        newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop"] == "guard")
     };
     let own = resolve(spec.clone());
     let mut context = GuardContext::default();

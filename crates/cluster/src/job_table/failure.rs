@@ -6,12 +6,14 @@
 
 use peer_replication::ids::{Incarnation, NodeId};
 use peer_replication::job::ErrorReport;
+use peer_replication::job::RESCHEDULE_ATTEMPTS_MAX;
 use peer_replication::serialization::Extra;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of moves stored per job, at about 400 bytes each. `reschedule.attempts` in a job file may be at most half this
 /// number.
-pub const MOVES_MAX: usize = 32;
+/// It is twice what a job may allow, which leaves room for moves that were recorded under an earlier version of the job.
+pub const MOVES_MAX: usize = 2 * RESCHEDULE_ATTEMPTS_MAX;
 /// Maximum length, in characters, of each error text in a record. The hold's `reason` has the full text.
 const TEXT_CHARS_MAX: usize = 1000;
 const REASON_CHARS_MAX: usize = 200;

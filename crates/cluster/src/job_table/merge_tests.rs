@@ -31,7 +31,7 @@ fn changed(written: Result<WriteResult, operations::OperationError>) -> JobRecor
 }
 
 fn spec(target: &str, rate: u64) -> Value {
-    json!({"name": "orders", "sink": {"host": target}, "link": {"rate_bytes": rate}})
+    json!({"name": "orders", "sink": {"host": target}, "link": {"rate": format!("{rate} B/s")}})
 }
 
 fn submitted() -> JobRecord {
@@ -173,7 +173,7 @@ fn concurrent_tuning_edits_pick_newer_and_flag_conflict() {
         panic!("runs")
     };
     assert!(run.is_conflict);
-    assert_eq!(run.spec["link"]["rate_bytes"], 9);
+    assert_eq!(run.spec["link"]["rate"], "9 B/s");
 }
 
 #[test]

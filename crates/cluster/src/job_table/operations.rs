@@ -9,7 +9,7 @@ use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName};
 use peer_replication::job::skip::{self, REASON_CHARS_MAX, Skip};
-use peer_replication::job::{ChosenPeer, Preferences, Setting, Task, backlog};
+use peer_replication::job::{ChosenPeer, Setting, Task, backlog};
 use peer_replication::scope::{ALL_TABLES, LOST_PROGRESS, NEW_POSITION};
 use peer_replication::serialization::Extra;
 use peer_replication::stream::TransactionId;
@@ -216,12 +216,8 @@ pub fn prefer(
         None => format!("the {} task prefers no peer", task.as_str()),
     };
     if let Some(section) = spec.get_mut(task.as_str()).and_then(Value::as_object_mut) {
-        let others = section
-            .remove("preferences")
-            .and_then(|stored| serde_json::from_value(stored).ok())
-            .unwrap_or_default();
-        let preferences = Some(Preferences { chosen, ..others }).filter(|preferences| !preferences.is_empty());
-        section.extend(preferences.map(|preferences| ("preferences".to_owned(), serde_json::json!(preferences))));
+        section.remove("chosen");
+        section.extend(chosen.map(|peer| ("chosen".to_owned(), serde_json::json!(peer))));
     }
     Ok(replace(record, spec, actor, "move", &note))
 }

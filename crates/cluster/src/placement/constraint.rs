@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use peer_replication::diagnostic::{ErrorCode, Fault};
-use peer_replication::job::Constraint;
+use peer_replication::job::{AFFINITY_OPERATORS, Constraint, OPERATORS};
 use peer_replication::scope::pattern_cost;
 use regex::{Regex, RegexBuilder};
 
@@ -30,29 +30,6 @@ const CACHE_ENTRIES_MAX: usize = 5 * CONSTRAINTS_MAX;
 /// Maximum number of constraints at each level of a job file. The same limit applies to affinities and to spreads. It is a guess,
 /// far above normal use.
 pub const CONSTRAINTS_MAX: usize = 32;
-
-/// Lists the valid operators, for the `expected` field of a fault.
-const OPERATORS: &str = "one of =, ==, is, !=, not, <, <=, >, >=, regexp, set_contains, set_contains_all, set_contains_any, \
-     version, semver, is_set, is_not_set, distinct_hosts, distinct_property";
-
-/// The operators that an affinity may use: those that test a single peer. Also listed in the `expected` field of a fault.
-const AFFINITY_OPERATORS: [&str; 15] = [
-    "=",
-    "==",
-    "is",
-    "!=",
-    "not",
-    "<",
-    "<=",
-    ">",
-    ">=",
-    "regexp",
-    "set_contains",
-    "set_contains_all",
-    "set_contains_any",
-    "version",
-    "semver",
-];
 
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
@@ -105,7 +82,7 @@ pub fn check(constraint: &Constraint) -> Vec<Fault> {
 pub fn check_affinity(constraint: &Constraint) -> Vec<Fault> {
     let mut faults = check(constraint);
     let operator = constraint.operator.as_str();
-    if !AFFINITY_OPERATORS.contains(&operator) && OPERATORS.split([' ', ',']).any(|word| word == operator) {
+    if !AFFINITY_OPERATORS.contains(&operator) && OPERATORS.contains(&operator) {
         let expected = format!("one of {}", AFFINITY_OPERATORS.join(", "));
         let refused = refusal(
             format!("operator `{operator}` in an affinity"),
@@ -211,7 +188,10 @@ fn compile_test(operator: &str, right: &Side) -> Result<Test, Refusal> {
             Some(Ok(count)) if count > 0 => Test::DistinctProperty(count),
             _ => return Err(refusal(right.found(), "a positive integer", "value = \"1\"")),
         },
-        _ => return Err(refusal(format!("operator `{operator}`"), OPERATORS, "operator = \"=\"")),
+        _ => {
+            let expected = format!("one of {}", OPERATORS.join(", "));
+            return Err(refusal(format!("operator `{operator}`"), expected, "operator = \"=\""));
+        }
     })
 }
 

@@ -9,6 +9,7 @@ use peer_schema::row::image::PartialRow;
 use peer_schema::table::{ColumnKind, Storage};
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use strum::VariantArray;
 
 use super::*;
 use crate::format::partition::partition_hash;
@@ -341,7 +342,7 @@ proptest! {
         kind in any::<u64>().prop_map(column_kind),
         name in "(?s).{1,9}",
         mut raw in prop::collection::vec(any::<u8>(), 40),
-        time in prop::sample::select(TimeMode::ALL),
+        time in prop::sample::select(TimeMode::VARIANTS),
     ) {
         if let Storage::Fixed(bytes) = kind.storage() {
             raw.truncate(bytes.into());
@@ -351,9 +352,9 @@ proptest! {
         table.definition = peer_schema::definition::TableDefinition::parse(&sql, "s").unwrap_or_default().into();
         (table.name.table, table.columns[0].name) = (name.clone(), name);
         let changes = [Change::Insert { table: ID, after: RowLayout::new(&table).build(&[Some(&raw)]).unwrap() }];
-        for (_, format) in RecordFormat::ALL {
+        for format in RecordFormat::VARIANTS {
             let mut spec = spec(*format);
-            (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, time.1);
+            (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, time);
             let mut encoder = Encoder::new(&spec, std::slice::from_ref(&table)).unwrap();
             match transaction(&mut encoder, &changes) {
                 Ok(found) => prop_assert!(values_at(&found, "")[0].is_object()),

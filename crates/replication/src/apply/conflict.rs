@@ -20,7 +20,7 @@ pub const PAIR_CONFLICTS_KEPT: u64 = 100_000;
 
 choice! {
     /// `[sink] on_conflict`.
-    OnConflict {
+    pub enum OnConflict {
         /// The job pauses until an operator acts. No part of the transaction is applied.
         #[default]
         Pause = "pause",
@@ -56,7 +56,7 @@ impl OnConflict {
 
 choice! {
     /// `[apply] check`: which parts of the target's row are compared with the source's before image.
-    RowCheck {
+    pub enum RowCheck {
         #[default]
         Key = "key",
         /// Every column, byte by byte.

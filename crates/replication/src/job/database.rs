@@ -1,11 +1,14 @@
 //! How a job reaches one database or broker: its address, login and TLS settings.
 
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
+
+use crate::serialization::choice::choice;
 
 /// Prefix of a group's name in `host` and in the job table.
 pub const GROUP_PREFIX: &str = "group:";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseSpec {
     pub host: String,
     pub port: u16,
@@ -17,24 +20,26 @@ pub struct DatabaseSpec {
     pub tls_ca: Option<String>,
     /// Pinned SHA-256 fingerprint of the server's certificate, in lowercase hex. A match is sufficient proof of the server's
     /// identity. `None` if the job pins no certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_certificate: Option<String>,
     /// Set by `binlog = false` on a source. The job then reads no binary log, so its copy is exact only if nothing writes to the
     /// tables.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_binlog: bool,
 }
 
 /// Formats a database's address as it is written in constraints.
 pub fn address(database: &DatabaseSpec) -> String {
-    let host = &database.host;
     if database.group().is_some() {
-        return host.clone();
+        return database.host.clone();
     }
+    format_address(&database.host, database.port)
+}
+
+/// Returns `HOST:PORT`, with an IPv6 address in brackets.
+pub fn format_address(host: &str, port: u16) -> String {
     if host.contains(':') && !host.starts_with('[') {
-        return format!("[{host}]:{}", database.port);
+        return format!("[{host}]:{port}");
     }
-    format!("{host}:{}", database.port)
+    format!("{host}:{port}")
 }
 
 impl DatabaseSpec {
@@ -66,16 +71,17 @@ impl DatabaseSpec {
 pub const REDACTED: &str = "<redacted>";
 
 /// A password, or the name of a secret that the task's peer resolves. `Debug` prints `***`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize)]
 pub enum Secret {
-    Text(String),
     /// Name of a secret. Each machine restricts the databases to which the secret may be sent (`peer_flow::login::secrets`).
     #[serde(rename = "secret")]
     Named(String),
     /// The login of the user who runs a command such as `peer copy`. It cannot be serialized, so no job or request can contain it.
     #[serde(skip)]
     CommandLine(Box<CommandLineLogin>),
+    #[default]
+    #[serde(untagged)]
+    Text(String),
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -92,20 +98,20 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// `tls` of a job file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum TlsMode {
-    Disabled,
-    /// Uses TLS if the server supports it, without verifying the certificate.
-    #[default]
-    Preferred,
-    /// Requires TLS, without verifying the certificate.
-    Required,
-    /// Requires TLS and a certificate that chains to `ca`.
-    VerifyCa,
-    /// Like `VerifyCa`, and the certificate must also match the host name.
-    VerifyIdentity,
+choice! {
+    /// `tls` of a job file.
+    pub enum TlsMode {
+        /// Uses TLS if the server supports it, without verifying the certificate.
+        #[default]
+        Preferred = "preferred",
+        Disabled = "disabled",
+        /// Requires TLS, without verifying the certificate.
+        Required = "required",
+        /// Requires TLS and a certificate that chains to `ca`.
+        VerifyCa = "verify-ca",
+        /// Like `VerifyCa`, and the certificate must also match the host name.
+        VerifyIdentity = "verify-identity",
+    }
 }
 
 /// Whether the job's TLS settings verify the server's identity.

@@ -1,23 +1,18 @@
-//! Writes job files: the inverse of `config::job`. `peer show`, `peer history` and `peer convert` use it.
+//! Writes job files. `peer show`, `peer history` and `peer convert` use it.
 
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_schema::table::RowKind;
 use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
-use crate::ddl::policy::DdlAction;
-use crate::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
-use crate::job::kafka::sink::{KafkaSink, LargeTransactionPolicy, RecordCompression};
-use crate::job::spec::{
-    ApplySpec, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable, JobSpec, LinkSpec, MysqlSink, Preferences,
-    SinkSpec, SourceSpec, StartPoint, ThreadLimit,
-};
-use crate::scope::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::serialization::default_value::is_default;
-use crate::text::size::{format_rate, format_size, format_time};
-use crate::text::wall_time::rfc3339;
+use crate::job::database::{REDACTED, Secret};
+use crate::job::document::{remove_implied_values, to_document};
+use crate::job::key::JobKey;
+use crate::job::spec::{Constraint, JobSpec, Task};
+use crate::serialization::object_entries::read_entries;
+use crate::text::size::format_time;
 
 /// Maximum output size. `peer convert` repeats names in its output, so a small input could otherwise produce a huge file. A job
 /// file of this size is rejected anyway.
@@ -51,20 +46,18 @@ enum Content {
 impl JobFile {
     /// Returns the file of a job. Defaults are omitted, and passwords are replaced by [`REDACTED`].
     pub fn new(spec: &JobSpec) -> Self {
-        let mut file = Self::default();
-        file.key("name", &spec.name.0);
-        file.key_if("datacenters", &spec.datacenters, !spec.datacenters.is_empty());
-        file.placement("", &spec.constraints, &spec.preferences);
-        file.source(&spec.source);
-        file.tables(spec);
-        file.table("sink");
-        match &spec.sink.kind {
-            SinkSpec::Mysql(sink) => file.mysql_sink(sink),
-            SinkSpec::Kafka(sink) => file.kafka_sink(sink),
+        let mut spec = spec.clone();
+        for task in [Task::Source, Task::Sink] {
+            let password = &mut spec.database_mut(task).password;
+            if !matches!(password, Secret::Named(_)) && *password != Secret::default() {
+                *password = Secret::Text(REDACTED.to_owned());
+            }
         }
-        file.placement("sink.", &spec.sink.constraints, &spec.sink.preferences);
-        file.tuning(spec);
-        file.policies(spec);
+        let mut document = to_document(&spec);
+        remove_implied_values(&mut document);
+        let fields = to_raw_value(&spec).expect("a spec has only text keys");
+        let mut file = Self::default();
+        file.write_section("", &document, JobKey::root(), &fields);
         file
     }
 
@@ -134,108 +127,11 @@ impl JobFile {
         (text, origins)
     }
 
-    /// Returns the values of a fully qualified key as inline TOML: a single value, or one for each `[[item]]`.
-    pub(crate) fn values_of(&self, full_key: &str) -> Vec<String> {
-        let mut found = Vec::<Vec<String>>::new();
-        let mut section = "";
-        let mut plain = Vec::new();
-        for line in &self.lines {
-            match &line.content {
-                Content::Table(name) | Content::Item(name) => {
-                    section = name;
-                    found.extend((name == full_key).then(Vec::new));
-                }
-                Content::Key(key, value) if section == full_key => {
-                    if let Some(item) = found.last_mut() {
-                        item.push(format!("{key} = {}", inline(value)));
-                    }
-                }
-                Content::Key(key, value) if format!("{section}.{key}") == full_key => plain.push(inline(value)),
-                Content::Key(..) | Content::Comment(_) => {}
-            }
-        }
-        plain.extend(found.iter().map(|item| format!("{{ {} }}", item.join(", "))));
-        plain
-    }
-
     fn push(&mut self, content: Content) {
         self.lines.push(FileLine {
             content,
             origin: self.origin,
         });
-    }
-
-    fn unless_default<T: Serialize + PartialEq>(&mut self, key: &str, value: T, default: T) {
-        self.key_if(key, &value, value != default);
-    }
-
-    fn source(&mut self, source: &SourceSpec) {
-        self.table("source");
-        if source.standbys.is_empty() {
-            self.host(&source.endpoint)
-        } else {
-            self.key("hosts", source.servers().iter().map(address).collect::<Vec<_>>())
-        }
-        self.login(&source.endpoint, TlsMode::Preferred);
-        self.key("start", start_value(&source.start));
-        self.key_if("binlog", false, source.endpoint.ignores_binlog);
-        self.key("relay", source.relay_bytes.map(format_size));
-        let snapshot = source.snapshot;
-        let default = CopySpec::default();
-        self.table("source.snapshot");
-        self.unless_default("parallel", snapshot.parallel, default.parallel);
-        self.unless_default("chunk_rows", snapshot.chunk_rows, default.chunk_rows);
-        self.unless_default(
-            "max_threads_running",
-            snapshot.max_threads_running,
-            default.max_threads_running,
-        );
-        self.placement("source.", &source.constraints, &source.preferences);
-    }
-
-    fn host(&mut self, database: &DatabaseSpec) {
-        self.key("host", &database.host);
-        self.key_if("port", database.port, database.group().is_none());
-    }
-
-    fn login(&mut self, database: &DatabaseSpec, default_tls: TlsMode) {
-        self.key_if("user", &database.user, !database.user.is_empty());
-        match &database.password {
-            Secret::Text(text) => self.key_if("password", REDACTED, !text.is_empty()),
-            Secret::CommandLine(_) => self.key("password", REDACTED),
-            Secret::Named(name) if database.certificate_secret().is_some() => {
-                self.key("client_certificate", json!({ "secret": name }));
-            }
-            Secret::Named(name) => self.key("password", json!({ "secret": name })),
-        }
-        self.key_if(
-            "tls",
-            database.tls,
-            database.tls != default_tls && database.tls_certificate.is_none(),
-        );
-        self.key("ca", &database.tls_ca);
-        self.key(
-            "certificate",
-            database.tls_certificate.as_ref().map(|digits| format!("sha256:{digits}")),
-        );
-    }
-
-    fn placement(&mut self, prefix: &str, constraints: &[Constraint], preferences: &Preferences) {
-        for constraint in constraints {
-            self.item(&format!("{prefix}constraint"));
-            self.condition(constraint);
-        }
-        for affinity in &preferences.affinities {
-            self.item(&format!("{prefix}affinity"));
-            self.condition(&affinity.test);
-            self.key("weight", affinity.weight);
-        }
-        for spread in &preferences.spreads {
-            self.item(&format!("{prefix}spread"));
-            self.key("attribute", &spread.attribute);
-            self.key("weight", spread.weight);
-            self.key_if("target", &spread.targets, !spread.targets.is_empty());
-        }
     }
 
     pub fn condition(&mut self, test: &Constraint) {
@@ -244,153 +140,55 @@ impl JobFile {
         self.key_if("value", &test.value, !test.value.is_empty());
     }
 
-    fn tables(&mut self, spec: &JobSpec) {
-        for name in &spec.tables {
-            self.item("tables");
-            self.key("schema", &name.schema);
-            self.key("table", &name.table);
+    /// Writes the keys of a table, and then its sections. `prefix` is empty at the top level, and otherwise ends with a dot.
+    fn write_section(&mut self, prefix: &str, values: &Value, key: &JobKey, fields: &RawValue) {
+        let is_section = |entry: &PrintedKey<'_>| match entry.value {
+            Value::Object(_) => prefix.is_empty() || entry.key.is_optional_section(),
+            _ => entry.key.item().is_some_and(|item| item.tables().next().is_some()),
+        };
+        let (sections, keys): (Vec<_>, Vec<_>) = printed_keys(values, key, fields).into_iter().partition(is_section);
+        for entry in keys {
+            self.key(&entry.name, entry.value);
         }
-        for rule in &spec.selection.rules {
-            self.item("tables");
-            self.key("schema", &rule.which.schema);
-            self.key("table", &rule.which.table);
-            self.key("where", &rule.filter);
-            self.key_if("columns", &rule.columns, !rule.columns.is_empty());
-            self.key_if("to", &rule.to, !rule.to.is_empty());
-            self.key_if("merge", true, rule.merge);
-            let transforms = &rule.transforms;
-            self.key_if("add", &transforms.add, !transforms.add.is_empty());
-            self.key_if("mask", &transforms.mask, !transforms.mask.is_empty());
-            self.key_if("on_delete", &transforms.on_delete, !transforms.on_delete.is_apply());
-        }
-        for pattern in &spec.selection.excludes {
-            self.item("exclude");
-            self.key("schema", &pattern.schema);
-            self.key("table", &pattern.table);
-        }
-        let rows = spec.selection.skip.iter().map(|kind| match kind {
-            RowKind::Insert => "dml.insert".to_owned(),
-            RowKind::Update => "dml.update".to_owned(),
-            RowKind::Delete => "dml.delete".to_owned(),
-        });
-        let policy = spec
-            .sink
-            .as_mysql()
-            .map(|sink| &sink.on_ddl)
-            .filter(|policy| policy.default != DdlAction::Apply);
-        let definitions = policy
-            .into_iter()
-            .flat_map(|policy| policy.kinds.keys())
-            .map(|kind| format!("ddl.{}", kind.as_str()));
-        let skipped: Vec<_> = rows.chain(definitions).collect();
-        self.table("filter");
-        self.key_if("skip", &skipped, !skipped.is_empty());
-    }
-
-    fn mysql_sink(&mut self, sink: &MysqlSink) {
-        self.host(&sink.endpoint);
-        self.login(&sink.endpoint, TlsMode::Preferred);
-        self.unless_default("meta_schema", &*sink.meta_schema, META_SCHEMA_DEFAULT);
-        self.key("on_conflict", sink.on_conflict);
-        self.unless_default("existing_table", sink.existing_table, ExistingTable::default());
-        // `on_ddl` is either one action for all kinds of DDL or a table of per-kind actions. A job file can combine the two only
-        // by using `filter.skip`.
-        match sink.on_ddl.default {
-            DdlAction::Apply => self.key_if("on_ddl", &sink.on_ddl.kinds, !sink.on_ddl.kinds.is_empty()),
-            default => self.key("on_ddl", default),
-        }
-        self.key_if("drop_triggers", true, sink.drop_triggers);
-        self.key_if("loop", "guard", sink.has_loop_guard);
-        self.key("reverse_job", &sink.reverse_job);
-        self.key("newest_column", &sink.newest_column);
-    }
-
-    fn kafka_sink(&mut self, sink: &KafkaSink) {
-        let has_login = !sink.endpoint.user.is_empty();
-        self.key("kind", "kafka");
-        self.key("brokers", sink.brokers().iter().map(address).collect::<Vec<_>>());
-        let is_verified = has_login || sink.endpoint.certificate_secret().is_some() || sink.endpoint.tls_ca.is_some();
-        self.login(
-            &sink.endpoint,
-            if is_verified {
-                TlsMode::VerifyIdentity
+        for section in sections {
+            let path = format!("{prefix}{}", section.name);
+            if let (Some(items), Some(item_key)) = (section.value.as_array(), section.key.item()) {
+                let item_fields: Vec<&RawValue> = serde_json::from_str(section.fields.get()).expect("the field is an array");
+                for (item, fields) in items.iter().zip(item_fields) {
+                    self.item(&path);
+                    for entry in printed_keys(item, item_key, fields) {
+                        self.key(&entry.name, entry.value);
+                    }
+                }
             } else {
-                TlsMode::Disabled
-            },
-        );
-        self.key_if("sasl", sink.sasl, has_login);
-        self.key("meta_topic", &sink.meta_topic);
-        self.unless_default("transactional_id_prefix", &*sink.transactional_id_prefix, "");
-        self.key("transaction_timeout", format_ms(sink.transaction_timeout_ms));
-        self.unless_default("large_transactions", sink.large_transactions, LargeTransactionPolicy::Split);
-        self.unless_default("compression", sink.compression, RecordCompression::Lz4);
-        // The stored record options use the same names as the job file, and omit defaults.
-        let mut records = json!(sink.records);
-        if let Some(debezium) = records.get_mut("debezium").and_then(Value::as_object_mut)
-            && let Some(ms) = debezium.remove("heartbeat_ms")
-        {
-            debezium.insert("heartbeat".into(), json!(ms.as_u64().map(format_ms)));
-        }
-        for (key, value) in records.as_object().into_iter().flatten() {
-            self.key(key, value);
-        }
-        self.table("sink.topics");
-        self.unless_default("create", sink.topics.create, true);
-        self.key("partitions", sink.topics.partitions);
-        self.key("replication", sink.topics.replication);
-        self.key_if("config", &sink.topics.config, !sink.topics.config.is_empty());
-    }
-
-    fn tuning(&mut self, spec: &JobSpec) {
-        let link = &spec.link;
-        let apply = &spec.apply;
-        self.table("link");
-        self.unless_default("compression", link.compression, Compression::Lz4);
-        self.key_if("rate", format_rate(link.rate_bytes), link.rate_bytes > 0);
-        self.key_if(
-            "batch_bytes",
-            format_size(link.batch_bytes),
-            link.batch_bytes != LinkSpec::BATCH_BYTES,
-        );
-        self.key_if("batch_delay", format_ms(link.batch_delay_ms), link.batch_delay_ms > 0);
-        let (transactions, bytes) = ApplySpec::default_group(spec.sink.as_mysql().is_none());
-        self.table("apply");
-        self.unless_default("group_transactions", apply.group_transactions, transactions);
-        self.key_if("group_bytes", format_size(apply.group_bytes), apply.group_bytes != bytes);
-        self.key_if("check", apply.check, !is_default(&apply.check) || spec.has_loop_guard());
-        self.unless_default("connections", apply.connections, ConnectionLimit::default());
-        self.unless_default("max_threads_running", apply.max_threads_running, ThreadLimit::default());
-    }
-
-    fn policies(&mut self, spec: &JobSpec) {
-        if !is_default(&spec.restart) {
-            self.table("restart");
-            self.key("attempts", spec.restart.attempts);
-            self.key("interval", format_ms(spec.restart.interval_ms));
-            self.key("delay", format_ms(spec.restart.delay_ms));
-            self.key("max_delay", format_ms(spec.restart.delay_max_ms));
-        }
-        if let Some(attempts) = spec.reschedule.attempts {
-            self.table("reschedule");
-            self.key("attempts", attempts);
-            self.key("interval", format_ms(spec.reschedule.interval_ms));
-        }
-        if let Some(verify) = &spec.verify {
-            self.table("verify");
-            self.key("rate", format!("{} rows/s", verify.rows_per_s));
-            self.key("full_pass", format_ms(verify.full_pass_ms));
+                self.table(&path);
+                self.write_section(&format!("{path}."), section.value, section.key, section.fields);
+            }
         }
     }
 }
 
-/// Returns the value of `source.start`.
-pub fn start_value(start: &StartPoint) -> Value {
-    match start {
-        StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => json!(start),
-        StartPoint::Gtid(set) => json!({ "gtid": set.to_string() }),
-        StartPoint::File(place) => json!({ "file": place.file, "position": place.offset }),
-        StartPoint::Time(seconds) => json!({ "time": format!("{:.19}Z", rfc3339(seconds * 1000)) }),
-    }
+struct PrintedKey<'a> {
+    name: String,
+    key: &'a JobKey,
+    value: &'a Value,
+    /// The serialized field of the spec. Unlike `value`, it has its keys in the order of their declaration.
+    fields: &'a RawValue,
+}
+
+/// Returns the entries of the table `values` that belong in a job file, in the order of `fields`.
+fn printed_keys<'a>(values: &'a Value, key: &'a JobKey, fields: &'a RawValue) -> Vec<PrintedKey<'a>> {
+    let table = key.table(values["kind"].as_str());
+    let entries = read_entries(fields, "a table").expect("the field is a table");
+    let printed = |(name, fields): (String, _)| {
+        Some(PrintedKey {
+            key: table?.keys.get(&name)?,
+            value: values.get(&name)?,
+            name,
+            fields,
+        })
+    };
+    entries.into_iter().filter_map(printed).collect()
 }
 
 pub fn format_ms(ms: u64) -> String {

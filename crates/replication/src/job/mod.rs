@@ -2,12 +2,15 @@
 
 pub mod backlog;
 pub mod database;
+pub mod document;
 pub mod job_file;
 pub mod kafka;
+mod key;
 pub mod pair;
 mod policy;
 mod remedy;
 mod resolve_request;
+mod schema;
 mod setting;
 pub mod skip;
 pub(crate) mod spec;
@@ -15,13 +18,16 @@ pub mod spec_diff;
 pub(crate) mod status;
 pub mod update_plan;
 
-pub use policy::{Policy, ReschedulePolicy, RestartPolicy};
+pub use key::{JobKey, KeyTable, KeyType};
+pub use policy::{Policy, RESCHEDULE_ATTEMPTS_MAX, ReschedulePolicy, RestartPolicy};
 pub use remedy::Remedy;
 pub use resolve_request::ResolveRequest;
+pub use schema::json_schema;
 pub use setting::Setting;
 pub use spec::{
-    Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable, JobSpec, LinkSpec,
-    MysqlSink, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget, StartPoint, Task, ThreadLimit,
+    AFFINITY_OPERATORS, Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable,
+    JobSpec, LinkSpec, MysqlSink, OPERATORS, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget, StartPoint,
+    Task, ThreadLimit, source_endpoint,
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,

@@ -1,37 +1,50 @@
 //! A job's failure policy from job.toml: `[restart]` on one peer, and `[reschedule]` across peers.
 //!
-//! Built by `config::job_policy`, stored in `job::spec`, and applied by `peer_cluster::ownership::nomination` through
+//! Part of `job::spec`, and applied by `peer_cluster::ownership::nomination` through
 //! `peer_cluster::ownership::retry`. A change takes effect at the next failure and restarts nothing.
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 use crate::backoff::Backoff;
+use crate::serialization::quantity::{DAY, HOUR, MINUTE, SECOND, Time};
 
-/// `[restart]` of a job file: retries on the same peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// With a shorter interval, failures would expire before they reach the limit.
+type Interval = Time<{ 10 * SECOND }, { 7 * DAY }>;
+
+/// The minimum keeps retries from overloading the database.
+type RetryDelay = Time<100, HOUR>;
+
+/// Maximum `reschedule.attempts`.
+pub const RESCHEDULE_ATTEMPTS_MAX: usize = 16;
+
+/// How a failed task is retried on the same peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "restart", title = "`[restart]`", extend("x-see" = "placement.md"))]
 #[serde(default)]
 pub struct RestartPolicy {
-    /// Number of failures within `interval_ms` that are retried on the same peer. One more failure moves the task.
+    /// The number of retries within `interval`. The next failure moves the task to another peer.
+    #[schemars(range(max = 1000), example = 3)]
+    #[default = 5]
     pub attempts: u32,
-    /// Window in which failures are counted, in milliseconds. The count resets after this long without a failure.
+    /// The window in which failures are counted. Must be longer than the sum of all retry delays.
+    #[schemars(example = &"30 m")]
+    #[serde(rename = "interval", with = "Interval")]
+    #[default(10 * MINUTE)]
     pub interval_ms: u64,
-    /// First delay, in milliseconds; doubles with each failure.
+    /// The delay before the first retry. The delay doubles with each failure.
+    #[schemars(example = &"5 s")]
+    #[serde(rename = "delay", with = "RetryDelay")]
+    #[default(SECOND)]
     pub delay_ms: u64,
-    /// Longest delay, in milliseconds.
+    /// The longest delay. Must not be shorter than `delay`.
+    #[schemars(example = &"1 m")]
+    #[serde(rename = "max_delay", with = "RetryDelay")]
+    #[default(30 * SECOND)]
     pub delay_max_ms: u64,
-}
-
-impl Default for RestartPolicy {
-    fn default() -> Self {
-        Self {
-            attempts: 5,
-            interval_ms: 600_000,
-            delay_ms: 1000,
-            delay_max_ms: 30_000,
-        }
-    }
 }
 
 impl RestartPolicy {
@@ -54,22 +67,33 @@ impl RestartPolicy {
 }
 
 /// `[reschedule]` of a job file: moves from peer to peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReschedulePolicy {
-    /// Maximum number of moves within `interval_ms`; one more fails the job. `None` if there is no limit.
+    /// The maximum number of moves within `interval`. If another move is needed, the job fails.
+    #[schemars(range(max = RESCHEDULE_ATTEMPTS_MAX), example = 3, extend("x-default" = "unlimited"))]
     pub attempts: Option<u32>,
-    /// Window in which moves are counted, in milliseconds. Ignored if `attempts` is `None`.
+    /// The window in which moves are counted. Requires `attempts`.
+    #[schemars(example = &"1 h")]
+    #[serde(rename = "interval", with = "Interval")]
+    #[default(30 * MINUTE)]
     pub interval_ms: u64,
 }
 
-impl Default for ReschedulePolicy {
-    fn default() -> Self {
-        Self {
-            attempts: None,
-            interval_ms: 1_800_000,
-        }
-    }
+/// How often a failing task may move to another peer before the job fails.
+#[derive(JsonSchema)]
+#[schemars(rename = "reschedule", title = "`[reschedule]`")]
+#[schemars(extend("dependencies" = { "interval": ["attempts"] }, "x-see" = "placement.md"))]
+#[expect(
+    dead_code,
+    reason = "`unlimited` only confirms what `attempts` says, so it is checked but not stored"
+)]
+pub(crate) struct RescheduleTable {
+    /// Allows any number of moves. `attempts` is not allowed with `true`, and is required with `false`.
+    #[schemars(extend("examples" = [true], "x-default" = "`true` without `attempts`"))]
+    unlimited: Option<bool>,
+    #[schemars(flatten)]
+    policy: ReschedulePolicy,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,93 +4,35 @@
 //! different.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use serde::Deserialize;
+use itertools::Itertools;
 use serde_json::{Map, Value};
 
-use crate::job::job_file::JobFile;
-use crate::job::spec::JobSpec;
-use crate::text::size::{format_rate, format_size, format_time};
-
-/// Path of `link.rate` in the stored spec.
-const RATE: &str = "link.rate_bytes";
+use crate::job::document::with_defaults;
+use crate::job::job_file::inline;
+use crate::job::key::JobKey;
 
 /// Maximum number of differences that are listed; the rest are only counted.
 const DIFFERENCES_MAX: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldDifference {
-    /// Path of the field in the stored spec, such as `link.rate_bytes`.
+    /// The key of the job file, such as `link.rate`.
     pub path: String,
-    /// Human-readable description with the key and units of job.toml, such as `link.rate: 0 -> 3 MB/s`.
+    /// A description such as `link.rate: 0 -> 3 MB/s`.
     pub text: String,
 }
 
-/// Returns every field that differs, sorted by path.
+/// Returns every key in which two documents differ, sorted by path.
 pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
-    let mut found = Vec::new();
-    compare("", old, new, &mut found);
-    if found.iter().any(|field| structured_key(&field.path).is_some())
-        && let [Ok(old), Ok(new)] = [old, new].map(JobSpec::deserialize)
-    {
-        let files = [JobFile::new(&old), JobFile::new(&new)];
-        for field in &mut found {
-            if let Some(key) = structured_key(&field.path) {
-                field.text = structured_difference(&key, &files);
-            }
-        }
-    }
-    found
-}
-
-/// Returns the job.toml key for a field whose structure differs between the stored spec and the job file.
-fn structured_key(path: &str) -> Option<String> {
-    const KEYS: [(&str, &str); 9] = [
-        ("tables", "tables"),
-        ("selection.rules", "tables"),
-        ("selection.excludes", "exclude"),
-        ("selection.skip", "filter.skip"),
-        ("constraints", "constraint"),
-        ("preferences.affinities", "affinity"),
-        ("preferences.spreads", "spread"),
-        ("start", "start"),
-        ("on_ddl", "on_ddl"),
-    ];
-    let side = ["source.", "sink."]
-        .into_iter()
-        .find(|side| path.starts_with(side))
-        .unwrap_or_default();
-
-    KEYS.iter()
-        .find(|(stored, _)| is_below(&path[side.len()..], stored))
-        .map(|(_, key)| format!("{side}{key}"))
-}
-
-fn structured_difference(key: &str, files: &[JobFile; 2]) -> String {
-    let [old, new] = files.each_ref().map(|file| file.values_of(key));
-    let only_in = |these: &[String], others: &[String]| {
-        let others: BTreeSet<_> = others.iter().collect();
-        these
-            .iter()
-            .filter(|value| !others.contains(value))
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    match (only_in(&old, &new).as_str(), only_in(&new, &old).as_str()) {
-        ("", "") => format!("{key}: reordered"),
-        ("", added) => format!("{key}: added {added}"),
-        (removed, "") => format!("{key}: removed {removed}"),
-        (before, after) => format!("{key}: {before} -> {after}"),
-    }
+    let mut differences = Vec::new();
+    compare("", &with_defaults(old), &with_defaults(new), &mut differences);
+    differences
 }
 
 /// Returns one line per differing field, `link.rate: 0 -> 3 MB/s`.
 pub fn differences(old: &Value, new: &Value) -> Vec<String> {
     let mut found: Vec<String> = field_differences(old, new).into_iter().map(|field| field.text).collect();
-    let mut seen = BTreeSet::new();
-    found.retain(|text| seen.insert(text.clone()));
     let more = found.len().saturating_sub(DIFFERENCES_MAX);
     found.truncate(DIFFERENCES_MAX);
     if more > 0 {
@@ -113,66 +55,53 @@ pub(crate) fn field_path(path: &str, key: &str) -> String {
     }
 }
 
-fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference>) {
+fn compare(path: &str, old: &Value, new: &Value, differences: &mut Vec<FieldDifference>) {
     if old == new {
         return;
     }
-    let mut tell = |text: String| {
-        let path = path.to_owned();
-        found.push(FieldDifference { path, text });
-    };
-    if path == "imported" {
-        return tell("the DTLE job file differs".to_owned());
-    }
-    if path.ends_with("password") {
-        return tell(format!("{} differs", key_in_file(path)));
-    }
-    let keys: BTreeSet<&String> = [old, new]
-        .into_iter()
-        .filter_map(Value::as_object)
-        .flat_map(Map::keys)
-        .collect();
-    match (old, new) {
-        // A section that contains only defaults is not stored, so treat null as an empty section.
-        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if !keys.is_empty() => {
-            for key in keys {
-                compare(&field_path(path, key), &old[key], &new[key], found);
+    let text = match (old, new) {
+        _ if path == "imported" => "the DTLE job file differs".to_owned(),
+        _ if path.ends_with("password") => format!("{path} differs"),
+        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if path != "source.start" => {
+            let tables = [old, new].into_iter().filter_map(Value::as_object);
+            for key in tables.flat_map(Map::keys).collect::<BTreeSet<_>>() {
+                compare(&field_path(path, key), &old[key], &new[key], differences);
             }
+            return;
         }
-        _ => tell(format!(
-            "{}: {} -> {}",
-            key_in_file(path),
-            value_in_file(path, old),
-            value_in_file(path, new)
-        )),
+        // Only a damaged document has something other than a table here. The other side may contain a password.
+        _ if ["", "source", "sink"].contains(&path) => "the job's definition differs".to_owned(),
+        _ if [old, new].iter().any(|value| value[0].is_object()) => format!("{path}: {}", describe_blocks(old, new)),
+        _ => format!("{path}: {} -> {}", display_value(path, old), display_value(path, new)),
+    };
+    differences.push(FieldDifference {
+        path: path.to_owned(),
+        text,
+    });
+}
+
+/// Describes the difference between two arrays of tables.
+fn describe_blocks(old: &Value, new: &Value) -> String {
+    let [old, new] = [old, new].map(|blocks| blocks.as_array().into_iter().flatten().map(inline).collect::<Vec<_>>());
+    let only_in = |these: &[String], others: &[String]| {
+        let others: BTreeSet<_> = others.iter().collect();
+        these.iter().filter(|block| !others.contains(block)).join(", ")
+    };
+    match (only_in(&old, &new).as_str(), only_in(&new, &old).as_str()) {
+        ("", "") => "reordered".to_owned(),
+        ("", added) => format!("added {added}"),
+        (removed, "") => format!("removed {removed}"),
+        (before, after) => format!("{before} -> {after}"),
     }
 }
 
-/// Returns the job.toml key for a path in the stored spec: `link.rate` for `link.rate_bytes`, `sink.host` for
-/// `sink.endpoint.host`.
-pub(crate) fn key_in_file(path: &str) -> String {
-    match path {
-        RATE => return "link.rate".to_owned(),
-        "source.standbys" => return "source.hosts after the first".to_owned(),
-        "sink.other_brokers" => return "sink.brokers after the first".to_owned(),
-        "source.endpoint.ignores_binlog" => return "source.binlog = false".to_owned(),
-        "sink.loop_guard" => return "sink.loop = \"guard\"".to_owned(),
-        _ => {}
-    }
-    let path = path.strip_suffix("_ms").unwrap_or(path);
-    path.replace(".endpoint.tls_", ".")
-        .replace(".endpoint.", ".")
-        .replace("sink.records.", "sink.")
-}
-
-/// Formats a number with the unit that job.toml uses for the field. Other values are formatted as stored.
-fn value_in_file(path: &str, value: &Value) -> String {
-    match value.as_u64() {
-        Some(rate) if path == RATE => format_rate(rate),
-        Some(ms) if path.ends_with("_ms") => format_time(Duration::from_millis(ms)),
-        Some(bytes) if path.ends_with("_bytes") => format_size(bytes),
-        None if value.is_null() => "not set".to_owned(),
-        _ => value.to_string(),
+/// Formats the value of a key on one line: as in a job file, but a quantity without quotes.
+pub(crate) fn display_value(path: &str, value: &Value) -> String {
+    match value {
+        Value::Null => "not set".to_owned(),
+        Value::String(text) if JobKey::find(path).is_some_and(JobKey::is_quantity) => text.clone(),
+        Value::String(_) => value.to_string(),
+        _ => inline(value),
     }
 }
 
@@ -184,25 +113,41 @@ mod tests {
 
     #[test]
     fn each_differing_field_is_one_line() {
-        let old = json!({"link": {"rate_bytes": 0, "batch_delay_ms": 1}, "sink": {"endpoint": {"port": 1}}, "tables": [1]});
-        let new =
-            json!({"link": {"rate_bytes": 5_000_000, "batch_delay_ms": 2000}, "sink": {"endpoint": {"port": 2}}, "tables": [2]});
+        let old = json!({"link": {"batch_delay": "1 ms"}, "sink": {"port": 1}, "exclude": [{"schema": "a"}]});
+        let new = json!({"link": {"rate": "5 MB/s", "batch_delay": "2 s"}, "sink": {"port": 2}, "datacenters": ["b"]});
         assert_eq!(
             differences(&old, &new),
             [
+                "datacenters: [] -> [\"b\"]",
+                "exclude: removed { schema = \"a\" }",
                 "link.batch_delay: 1 ms -> 2 s",
                 "link.rate: 0 -> 5 MB/s",
                 "sink.port: 1 -> 2",
-                "tables: [1] -> [2]"
             ]
         );
         assert!(differences(&old, &old).is_empty());
     }
 
     #[test]
+    fn stated_default_is_no_difference() {
+        let stated = json!({"link": {"rate": "0"}, "constraint": [{"operator": "=", "value": "a"}]});
+        assert!(differences(&json!({"constraint": [{"value": "a"}]}), &stated).is_empty());
+    }
+
+    #[test]
     fn password_is_never_shown() {
-        let old = json!({"source": {"endpoint": {"password": {"text": "alpha"}}}});
-        let new = json!({"source": {"endpoint": {"password": {"text": "omega"}}}});
-        assert_eq!(differences(&old, &new), ["source.password differs"]);
+        let old = json!({"source": {"password": "alpha"}});
+        for new in [json!({"source": {"password": "omega"}}), json!({"source": {}}), json!({})] {
+            assert_eq!(
+                differences(&old, &new)
+                    .iter()
+                    .filter(|text| text.contains("password"))
+                    .collect_vec(),
+                ["source.password differs"]
+            );
+        }
+        for damaged in [json!({"source": 1}), json!({"source": [{}]}), json!(1)] {
+            assert!(!differences(&old, &damaged).concat().contains("alpha"));
+        }
     }
 }

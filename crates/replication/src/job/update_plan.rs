@@ -7,70 +7,204 @@
 use std::collections::BTreeSet;
 
 use peer_schema::printable::shortened;
-use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::job::kafka::spec::RecordSpec;
+use self::KeyEffect::{
+    Immediate, NextGroup, Placement, Progress, RecordColumns, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress,
+    TargetAddress,
+};
 use crate::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 
-/// Spec paths, including their subfields, that the target's progress depends on. Changing one requires a new copy.
-const NEW_COPY: [&str; 6] = [
-    "sink.kind",
-    "sink.meta_schema",
-    "sink.meta_topic",
-    "sink.transactional_id_prefix",
-    "source.endpoint.ignores_binlog",
-    "source.start",
+/// What a change of each key of a job does. An entry covers the keys below its path, unless they have their own.
+const PLAN: &[PlanEntry] = &[
+    // Placement and failures
+    entry("datacenters", Placement),
+    entry("constraint", Placement),
+    entry("affinity", Placement),
+    entry("spread", Placement),
+    entry("restart", Placement),
+    entry("reschedule", Placement),
+    entry("source.constraint", Placement),
+    entry("source.affinity", Placement),
+    entry("source.spread", Placement),
+    entry("source.chosen", Placement),
+    entry("sink.constraint", Placement),
+    entry("sink.affinity", Placement),
+    entry("sink.spread", Placement),
+    entry("sink.chosen", Placement),
+    // What is replicated
+    entry("tables", Scope).checked(),
+    entry("exclude", Scope).checked(),
+    entry("filter", Scope).checked(),
+    entry("former_selections", Scope).checked(),
+    entry("resyncs", Scope),
+    // The source
+    entry("source.kind", Progress).checked(),
+    entry("source.host", SourceAddress).checked(),
+    entry("source.port", SourceAddress).checked(),
+    entry("source.hosts", SourceAddress).checked(),
+    entry("source.user", Restart).checked(),
+    entry("source.password", Restart).checked(),
+    entry("source.tls", Restart).checked(),
+    entry("source.ca", Restart).checked(),
+    entry("source.certificate", Restart).checked(),
+    entry("source.start", Progress).checked(),
+    entry("source.binlog", Progress).checked(),
+    entry("source.relay", Restart),
+    entry("source.snapshot", Restart),
+    // Any target
+    entry("sink.kind", Progress).checked(),
+    entry("sink.user", Restart).checked(),
+    entry("sink.password", Restart).checked(),
+    entry("sink.tls", Restart).checked(),
+    entry("sink.ca", Restart).checked(),
+    // A MySQL target
+    entry("sink.host", TargetAddress).checked(),
+    entry("sink.port", TargetAddress).checked(),
+    entry("sink.certificate", Restart).checked(),
+    entry("sink.meta_schema", Progress).checked(),
+    entry("sink.on_conflict", NextGroup).settable(),
+    entry("sink.existing_table", Restart),
+    entry("sink.on_ddl", Restart),
+    entry("sink.drop_triggers", Restart).checked(),
+    entry("sink.loop", Restart).checked(),
+    entry("sink.reverse_job", Restart).checked(),
+    entry("sink.newest_column", Restart).checked(),
+    // A Kafka target. The brokers may change, because a broker of another cluster is refused later: it lacks the meta topic.
+    entry("sink.brokers", Restart).checked(),
+    entry("sink.client_certificate", Restart).checked(),
+    entry("sink.sasl", Restart).checked(),
+    entry("sink.transaction_timeout", Restart).checked(),
+    entry("sink.topics", Restart).checked(),
+    entry("sink.meta_topic", Progress).checked(),
+    entry("sink.transactional_id_prefix", Progress).checked(),
+    entry("sink.large_transactions", Restart),
+    entry("sink.compression", Restart),
+    // Kafka records. The job's tables are unknown here, so a type mode counts even if no key column has that type.
+    entry("sink.format", RecordKeys).checked(),
+    entry("sink.topic_prefix", RecordKeys).checked(),
+    entry("sink.topic", RecordKeys).checked(),
+    entry("sink.partition", RecordKeys).checked(),
+    entry("sink.partition_columns", RecordColumns).checked(),
+    entry("sink.key_columns", RecordColumns).checked(),
+    entry("sink.oversized", Restart).checked(),
+    entry("sink.debezium", Restart).checked(),
+    entry("sink.debezium.compat", RecordSchemas).checked(),
+    entry("sink.debezium.comments", RecordSchemas).checked(),
+    entry("sink.debezium.schemas", RecordKeys).checked(),
+    entry("sink.debezium.names", RecordKeys).checked(),
+    entry("sink.debezium.decimal", RecordKeys).checked(),
+    entry("sink.debezium.unsigned", RecordKeys).checked(),
+    entry("sink.debezium.binary", RecordKeys).checked(),
+    entry("sink.debezium.time", RecordKeys).checked(),
+    entry("sink.debezium.tinyint1_as_bool", RecordKeys).checked(),
+    entry("sink.debezium.null_as_default", RecordKeys).checked(),
+    entry("sink.canal", Restart).checked(),
+    entry("sink.canal.enum_as", RecordKeys).checked(),
+    entry("sink.canal.zero_dates", RecordKeys).checked(),
+    entry("sink.maxwell", Restart).checked(),
+    entry("sink.maxwell.zero_dates", RecordKeys).checked(),
+    // Tuning
+    entry("link.compression", Restart),
+    entry("link.rate", Immediate).settable(),
+    entry("link.batch_bytes", Restart).settable(),
+    entry("link.batch_delay", Restart).settable(),
+    entry("apply.group_transactions", NextGroup).settable(),
+    entry("apply.group_bytes", NextGroup).settable(),
+    entry("apply.check", NextGroup).settable(),
+    entry("apply.connections", NextGroup).settable(),
+    entry("apply.max_threads_running", NextGroup),
+    entry("verify", Immediate),
+    entry("imported", Immediate),
 ];
 
-/// Spec paths, including their subfields, that define what the job replicates. A running sink applies such a change itself: it
-/// ends the stream between two transactions, and the next stream copies the affected tables.
-const SCOPE: [&str; 3] = ["resyncs", "selection", "tables"];
+/// Applies to a key without an entry, which a newer version wrote.
+const UNKNOWN_KEY: PlanEntry = entry("", Restart);
 
-/// The two fields that store `[[tables]]`: `tables` if all entries are plain names, otherwise `selection.rules`.
-const TABLE_RULES: [&str; 2] = ["tables", "selection.rules"];
+#[derive(Clone, Copy)]
+struct PlanEntry {
+    path: &'static str,
+    effect: KeyEffect,
+    /// Whether the preflight checks depend on the key, so that an update must run them again.
+    is_checked: bool,
+    /// Whether `peer set` accepts the key.
+    is_settable: bool,
+}
 
-/// Spec paths, including their subfields, that can change without restarting the tasks. Placement rereads preferences and
-/// policies on each evaluation, the sink forwards the rate, and the applier rereads its limits before each group.
-const LIVE: [&str; 14] = [
-    "apply",
-    "constraints",
-    "datacenters",
-    "imported",
-    "link.rate_bytes",
-    "preferences",
-    "reschedule",
-    "restart",
-    "sink.constraints",
-    "sink.on_conflict",
-    "sink.preferences",
-    "source.constraints",
-    "source.preferences",
-    "verify",
-];
+const fn entry(path: &'static str, effect: KeyEffect) -> PlanEntry {
+    PlanEntry {
+        path,
+        effect,
+        is_checked: false,
+        is_settable: false,
+    }
+}
 
-/// Spec paths, including their subfields, that affect the preflight checks. If one of them changes, the source and target must be
-/// checked again.
-const DATABASE_FIELDS: [&str; 18] = [
-    "selection",
-    "sink.drop_triggers",
-    "sink.endpoint",
-    "sink.loop_guard",
-    "sink.meta_schema",
-    "sink.meta_topic",
-    "sink.newest_column",
-    "sink.other_brokers",
-    "sink.records",
-    "sink.reverse_job",
-    "sink.sasl",
-    "sink.topics",
-    "sink.transaction_timeout_ms",
-    "sink.transactional_id_prefix",
-    "source.endpoint",
-    "source.standbys",
-    "source.start",
-    "tables",
-];
+impl PlanEntry {
+    const fn checked(self) -> Self {
+        Self {
+            is_checked: true,
+            ..self
+        }
+    }
+
+    const fn settable(self) -> Self {
+        Self {
+            is_settable: true,
+            ..self
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyEffect {
+    /// A running task uses the new value at once.
+    Immediate,
+    /// The sink reads the value before each group of transactions.
+    NextGroup,
+    /// Placement reads the value on each evaluation.
+    Placement,
+    /// The tasks read the value only when they start.
+    Restart,
+    SourceAddress,
+    TargetAddress,
+    /// The key defines what the job replicates. A running sink ends the stream between two transactions, and the next stream
+    /// copies the affected tables.
+    Scope,
+    /// The progress on the target depends on the value.
+    Progress,
+    /// The value can change the bytes, partition or topic of the key of any Kafka record.
+    RecordKeys,
+    /// Like `RecordKeys` if the records carry their schemas, and otherwise like `Restart`.
+    RecordSchemas,
+    /// Changes the keys or partitions of some tables, but must remain editable for renamed columns and new tables.
+    RecordColumns,
+}
+
+impl KeyEffect {
+    fn is_live(self) -> bool {
+        matches!(self, Immediate | NextGroup | Placement)
+    }
+}
+
+fn find_entry(path: &str) -> Option<&'static PlanEntry> {
+    let covering = PLAN.iter().filter(|entry| is_below(path, entry.path));
+    covering.max_by_key(|entry| entry.path.len())
+}
+
+fn entry_for(path: &str) -> &'static PlanEntry {
+    find_entry(path).unwrap_or(&UNKNOWN_KEY)
+}
+
+/// Returns the keys that `peer set` accepts, such as `link.rate`.
+pub fn settable_keys() -> impl Iterator<Item = &'static str> {
+    PLAN.iter().filter(|entry| entry.is_settable).map(|entry| entry.path)
+}
+
+/// Returns the impact of changing a key of a running job, for the reference; `None` if the key has no entry in the plan.
+pub fn usual_impact(path: &str) -> Option<Impact> {
+    Some(impact(find_entry(path)?.effect, UpdateBase::Running).0)
+}
 
 /// The state of the job that is being updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +253,7 @@ impl Impact {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Path of the field in the stored spec, such as `link.rate_bytes`.
+    /// The key of the job file, such as `link.rate`.
     pub path: String,
     /// Description such as `link.rate: 0 -> 3 MB/s`. A password is only reported as changed.
     pub text: String,
@@ -133,9 +267,14 @@ const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns all differences, sorted by descending impact and then by path.
 pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
-    let classed = |field: FieldDifference| {
-        let (impact, note) = kafka_impact(&field.path, old, new, standing).unwrap_or_else(|| impact(&field.path, standing));
-        let text = if TABLE_RULES.contains(&field.path.as_str()) {
+    let has_schemas = [old, new].iter().all(|spec| spec["sink"]["debezium"]["schemas"] == true);
+    let classify = |field: FieldDifference| {
+        let effect = match entry_for(&field.path).effect {
+            RecordSchemas if has_schemas => RecordKeys,
+            effect => effect,
+        };
+        let (impact, note) = impact(effect, standing);
+        let text = if field.path == "tables" {
             tables_text(old, new)
         } else {
             field.text
@@ -147,52 +286,36 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
             note,
         }
     };
-    let mut all: Vec<Difference> = field_differences(old, new).into_iter().map(classed).collect();
-    let mut seen_texts = BTreeSet::new();
-    all.retain(|difference| seen_texts.insert(difference.text.clone()));
+    let mut all: Vec<Difference> = field_differences(old, new).into_iter().map(classify).collect();
     all.sort_by(|a, b| b.impact.cmp(&a.impact).then_with(|| a.path.cmp(&b.path)));
     all
 }
 
-/// Returns the impact of a field that has Kafka-specific rules; `None` for other fields, and for jobs that do not write to Kafka.
-fn kafka_impact(path: &str, old: &Value, new: &Value, standing: UpdateBase) -> Option<(Impact, &'static str)> {
-    let records = |spec: &Value| RecordSpec::deserialize(&spec["sink"]["records"]).ok();
-    let moves_keys = records(old)?.changes_keys(&records(new)?);
-    if is_below(path, "sink.endpoint") {
-        // All brokers lead to the same cluster, so the list may change. A broker of a different cluster is rejected later,
-        // because that cluster lacks the meta topic.
-        return Some(impact("sink.other_brokers", standing));
-    }
-    if is_below(path, "sink.records.key_columns") || is_below(path, "sink.records.partition_columns") {
-        return Some((
-            impact(path, standing).0,
-            "if this table already has records, later records get different keys or partitions",
-        ));
-    }
-    (is_below(path, "sink.records") && moves_keys && standing != UpdateBase::Fresh).then_some((
-        Impact::NewCopy,
-        "new records would have different keys, partitions or topics than earlier records of the same rows",
-    ))
-}
-
-/// Returns the spec without its live fields. Two specs with equal results differ only in settings that can change at run time.
+/// Returns a document without its live keys. Two jobs with equal results differ only in settings that can change at run time.
 pub fn static_fields(spec: &Value) -> Value {
-    without("", spec, &is_live)
+    without("", spec, KeyEffect::is_live)
 }
 
-/// Returns the part of the spec that tasks read only at startup. The tasks restart when it changes.
+/// Returns the part of a document that tasks read only at startup. The tasks restart when it changes.
 pub fn restart_fields(spec: &Value) -> Value {
-    without("", spec, &|path| is_live(path) || affects_scope(path))
+    without("", spec, |effect| effect.is_live() || effect == Scope)
 }
 
-fn without(path: &str, value: &Value, is_omitted: &impl Fn(&str) -> bool) -> Value {
+fn without(path: &str, value: &Value, is_omitted: fn(KeyEffect) -> bool) -> Value {
     let Value::Object(fields) = value else { return value.clone() };
-    let below = |key: &String| field_path(path, key);
-    let kept = fields.iter().filter(|(key, _)| !is_omitted(&below(key)));
-    Value::Object(
-        kept.map(|(key, value)| (key.clone(), without(&below(key), value, is_omitted)))
-            .collect(),
-    )
+    let mut kept = Map::new();
+    for (key, field) in fields {
+        let path = field_path(path, key);
+        if is_omitted(entry_for(&path).effect) {
+            continue;
+        }
+        // A document has no `[link]` until one of its keys is set, so an empty table must equal an absent one.
+        let field = without(&path, field, is_omitted);
+        if !field.as_object().is_some_and(Map::is_empty) {
+            kept.insert(key.clone(), field);
+        }
+    }
+    kept.into()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,79 +332,65 @@ pub enum Recheck {
 
 /// Returns what has to be checked again for an update with these differences.
 pub fn recheck(differences: &[Difference], standing: UpdateBase) -> Recheck {
-    let mut paths = differences.iter().map(|difference| difference.path.as_str());
-    if !paths.clone().any(affects_databases) {
-        return Recheck::None;
-    }
-    let has_other_tables = paths.clone().any(affects_scope);
-    let is_other_target = paths.any(|path| ["sink.endpoint.host", "sink.endpoint.port"].contains(&path));
-    if standing == UpdateBase::Fresh || is_other_target {
+    let entries: Vec<_> = differences.iter().map(|difference| entry_for(&difference.path)).collect();
+    let has_effect = |effect| entries.iter().any(|entry| entry.effect == effect);
+    if !entries.iter().any(|entry| entry.is_checked) {
+        Recheck::None
+    } else if standing == UpdateBase::Fresh || has_effect(TargetAddress) {
         Recheck::Everything
-    } else if has_other_tables {
+    } else if has_effect(Scope) {
         Recheck::Tables
     } else {
         Recheck::Databases
     }
 }
 
-/// Whether a change to `path` requires checking the databases again.
-fn affects_databases(path: &str) -> bool {
-    DATABASE_FIELDS.into_iter().any(|above| is_below(path, above))
-}
-
-fn is_live(path: &str) -> bool {
-    LIVE.into_iter().any(|above| is_below(path, above))
-}
-
-fn affects_scope(path: &str) -> bool {
-    SCOPE.into_iter().any(|above| is_below(path, above))
-}
-
-/// Returns the impact of changing one field. Fields that define what is replicated affect the target's progress; all others
-/// affect only the tasks.
-fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
-    if standing == UpdateBase::Fresh {
-        return (Impact::Live, "the job has not written anything to the target yet");
-    }
-    match path {
-        "source.endpoint.host" | "source.endpoint.port" => (
-            if standing == UpdateBase::Running {
-                Impact::Restart
-            } else {
-                Impact::Live
-            },
+/// Returns the impact of changing one key, and its explanation.
+fn impact(effect: KeyEffect, standing: UpdateBase) -> (Impact, &'static str) {
+    let is_running = standing == UpdateBase::Running;
+    let restart = if is_running { Impact::Restart } else { Impact::Live };
+    match effect {
+        _ if standing == UpdateBase::Fresh => (Impact::Live, "the job has not written anything to the target yet"),
+        SourceAddress => (
+            restart,
             "the job resumes from its position if the server at the new address has the same history, and fails otherwise",
         ),
-        "sink.endpoint.host" | "sink.endpoint.port" if standing == UpdateBase::Running => (
+        TargetAddress if is_running => (
             Impact::Refused,
             "stop the job first; after the update, the job resumes from the progress stored at the new address",
         ),
-        "sink.endpoint.host" | "sink.endpoint.port" => (
+        TargetAddress => (
             Impact::Live,
             "the job resumes from the progress stored at the new address. If the job has already committed transactions but \
              finds no progress there, the job fails. The old target is left unchanged",
         ),
-        _ if NEW_COPY.iter().any(|fixed| path.starts_with(fixed)) => (
+        Progress => (
             Impact::NewCopy,
             "the job's progress on the target was recorded with the old value",
         ),
-        _ if affects_scope(path) => (
+        RecordKeys => (
+            Impact::NewCopy,
+            "new records would have different keys, partitions or topics than earlier records of the same rows",
+        ),
+        RecordColumns => (
+            restart,
+            "if this table already has records, later records get different keys or partitions",
+        ),
+        Scope => (
             Impact::CopyTables,
             "new and changed tables are copied while the others keep streaming; tables removed from the job remain on the target",
         ),
-        _ if standing == UpdateBase::Idle => (
+        _ if !is_running => (
             Impact::Live,
             "the job is not running, so the change takes effect when the job starts",
         ),
-        "link.rate_bytes" => (Impact::Live, "takes effect immediately"),
-        _ if is_below(path, "verify") => (Impact::Live, "takes effect immediately"),
-        "sink.on_conflict" => (Impact::Live, "takes effect with the next group of transactions"),
-        _ if path.starts_with("apply") && is_live(path) => (Impact::Live, "takes effect with the next group of transactions"),
-        _ if is_live(path) => (
+        Immediate => (Impact::Live, "takes effect immediately"),
+        NextGroup => (Impact::Live, "takes effect with the next group of transactions"),
+        Placement => (
             Impact::Live,
             "placement is reevaluated immediately: a task moves if its peer is no longer eligible",
         ),
-        _ => (
+        Restart | RecordSchemas => (
             Impact::Restart,
             "both tasks restart, and resume where they left off after about a second",
         ),
@@ -312,8 +421,7 @@ fn tables_text(old: &Value, new: &Value) -> String {
 }
 
 fn table_rules(spec: &Value) -> &[Value] {
-    let rules = spec["selection"]["rules"].as_array().or(spec["tables"].as_array());
-    rules.map_or(&[], Vec::as_slice)
+    spec["tables"].as_array().map_or(&[], Vec::as_slice)
 }
 
 fn table_name(rule: &Value) -> String {
@@ -325,16 +433,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::job::key::JobKey;
 
     fn job() -> Value {
-        let endpoint =
-            |host: &str| json!({"host": host, "port": 3306, "user": "u", "password": {"text": "old"}, "tls": "preferred"});
         json!({
-            "name": "orders", "datacenters": [], "constraints": [],
-            "source": {"endpoint": endpoint("a"), "start": "now", "constraints": []},
-            "sink": {"endpoint": endpoint("b"), "meta_schema": "peer_meta", "constraints": []},
+            "name": "orders", "datacenters": [], "constraint": [], "spread": [],
+            "source": {"host": "a", "port": 3306, "user": "u", "password": "old", "tls": "preferred", "start": "now", "constraint": []},
+            "sink": {"host": "b", "port": 3306, "user": "u", "password": "old", "meta_schema": "peer_meta", "constraint": []},
             "tables": [{"schema": "s", "table": "t"}],
-            "link": {"rate_bytes": 0, "batch_bytes": 1}, "apply": {"group_transactions": 1000}, "preferences": {"spreads": []},
+            "link": {"rate": "0", "batch_bytes": "1 B"}, "apply": {"group_transactions": 1000},
         })
     }
 
@@ -354,24 +461,24 @@ mod tests {
     fn impact_depends_on_field_and_job_state() {
         use Impact::{CopyTables, Live, NewCopy, Refused, Restart};
         let cases = [
-            ("/source/endpoint/host", json!("c"), Restart, Live),
-            ("/source/endpoint/port", json!(3307), Restart, Live),
-            ("/source/endpoint/user", json!("v"), Restart, Live),
-            ("/source/endpoint/password", json!({"env": "P"}), Restart, Live),
-            ("/source/endpoint/tls", json!("required"), Restart, Live),
+            ("/source/host", json!("c"), Restart, Live),
+            ("/source/port", json!(3307), Restart, Live),
+            ("/source/user", json!("v"), Restart, Live),
+            ("/source/password", json!({"secret": "p"}), Restart, Live),
+            ("/source/tls", json!("required"), Restart, Live),
             ("/source/start", json!("snapshot"), NewCopy, NewCopy),
-            ("/source/constraints", json!([1]), Live, Live),
-            ("/sink/endpoint/host", json!("c"), Refused, Live),
-            ("/sink/endpoint/port", json!(3307), Refused, Live),
-            ("/sink/endpoint/user", json!("v"), Restart, Live),
+            ("/source/constraint", json!([1]), Live, Live),
+            ("/sink/host", json!("c"), Refused, Live),
+            ("/sink/port", json!(3307), Refused, Live),
+            ("/sink/user", json!("v"), Restart, Live),
             ("/sink/meta_schema", json!("m"), NewCopy, NewCopy),
-            ("/sink/constraints", json!([1]), Live, Live),
+            ("/sink/constraint", json!([1]), Live, Live),
             ("/tables", json!([]), CopyTables, CopyTables),
             ("/datacenters", json!(["beijing"]), Live, Live),
-            ("/constraints", json!([1]), Live, Live),
-            ("/preferences/spreads", json!([1]), Live, Live),
-            ("/link/rate_bytes", json!(9), Live, Live),
-            ("/link/batch_bytes", json!(9), Restart, Live),
+            ("/constraint", json!([1]), Live, Live),
+            ("/spread", json!([1]), Live, Live),
+            ("/link/rate", json!("9 B/s"), Live, Live),
+            ("/link/batch_bytes", json!("9 B"), Restart, Live),
             ("/apply/group_transactions", json!(9), Live, Live),
         ];
         for (pointer, value, running, idle) in cases {
@@ -397,34 +504,73 @@ mod tests {
     }
 
     #[test]
+    fn every_key_of_a_job_file_has_an_entry() {
+        let mut keys = vec![(String::new(), JobKey::root())];
+        while let Some((path, key)) = keys.pop() {
+            let below = key.tables().flat_map(|table| &table.keys);
+            let below: Vec<_> = below.map(|(name, key)| (field_path(&path, name), key)).collect();
+            // A file with another name is another job.
+            assert!(
+                !below.is_empty() || path == "name" || find_entry(&path).is_some(),
+                "add `{path}` to PLAN"
+            );
+            keys.extend(below);
+        }
+    }
+
+    #[test]
+    fn every_entry_names_a_key() {
+        let set_by_commands = ["source.chosen", "sink.chosen", "former_selections", "resyncs", "imported"];
+        for PlanEntry { path, .. } in PLAN {
+            assert_ne!(JobKey::find(path).is_some(), set_by_commands.contains(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn first_rate_limit_does_not_restart_the_tasks() {
+        let unlimited = json!({"name": "orders"});
+        let limited = json!({"name": "orders", "link": {"rate": "1 MB/s"}});
+        assert_eq!(restart_fields(&unlimited), restart_fields(&limited));
+    }
+
+    #[test]
+    fn schemaless_keys_are_independent_of_debezium_version() {
+        let kafka = |options: Value| json!({"sink": {"kind": "kafka", "debezium": options}});
+        let impacts = |old, new| -> Vec<Impact> {
+            let all = differences(&kafka(old), &kafka(new), UpdateBase::Running);
+            all.iter().map(|difference| difference.impact).collect()
+        };
+        assert_eq!(impacts(json!({}), json!({"compat": "3.3"})), [Impact::Restart]);
+        assert_eq!(
+            impacts(json!({"schemas": true}), json!({"schemas": true, "compat": "3.3"})),
+            [Impact::NewCopy]
+        );
+        assert_eq!(impacts(json!({"schemas": true}), json!({})), [Impact::NewCopy]);
+    }
+
+    #[test]
     fn database_changes_trigger_recheck() {
         let of = |pointer: &str, value: Value, standing| recheck(&differences(&job(), &with(pointer, value), standing), standing);
         for standing in [UpdateBase::Running, UpdateBase::Idle, UpdateBase::Fresh] {
-            assert_eq!(of("/link/rate_bytes", json!(9), standing), Recheck::None);
-            assert_eq!(of("/sink/constraints", json!([1]), standing), Recheck::None);
-            assert_eq!(of("/sink/endpoint/port", json!(9), standing), Recheck::Everything);
+            assert_eq!(of("/link/rate", json!("9 B/s"), standing), Recheck::None);
+            assert_eq!(of("/sink/constraint", json!([1]), standing), Recheck::None);
+            assert_eq!(of("/sink/port", json!(9), standing), Recheck::Everything);
         }
+        assert_eq!(of("/source/user", json!("v"), UpdateBase::Running), Recheck::Databases);
         assert_eq!(
-            of("/source/endpoint/user", json!("v"), UpdateBase::Running),
-            Recheck::Databases
-        );
-        assert_eq!(
-            of("/sink/endpoint/password", json!({"env": "P"}), UpdateBase::Idle),
+            of("/sink/password", json!({"secret": "p"}), UpdateBase::Idle),
             Recheck::Databases
         );
         assert_eq!(of("/tables", json!([]), UpdateBase::Fresh), Recheck::Everything);
         assert_eq!(of("/tables", json!([]), UpdateBase::Running), Recheck::Tables);
-        assert_eq!(
-            of("/source/endpoint/user", json!("v"), UpdateBase::Fresh),
-            Recheck::Everything
-        );
+        assert_eq!(of("/source/user", json!("v"), UpdateBase::Fresh), Recheck::Everything);
     }
 
     #[test]
     fn highest_impact_is_listed_first() {
-        let mut new = with("/link/batch_bytes", json!(9));
-        new["link"]["rate_bytes"] = json!(9);
-        new["sink"]["endpoint"]["host"] = json!("c");
+        let mut new = with("/link/batch_bytes", json!("9 B"));
+        new["link"]["rate"] = json!("9 B/s");
+        new["sink"]["host"] = json!("c");
         new["tables"] = json!([]);
         let found = differences(&job(), &new, UpdateBase::Running);
         let impacts: Vec<Impact> = found.iter().map(|found| found.impact).collect();
@@ -436,7 +582,7 @@ mod tests {
     fn adding_tuning_section_is_live_change() {
         let mut new = job();
         new["restart"] = json!({"attempts": 3});
-        new["sink"]["preferences"] = json!({"affinities": [1]});
+        new["sink"]["affinity"] = json!([1]);
         let found = differences(&job(), &new, UpdateBase::Running);
         assert!(found.iter().all(|found| found.impact == Impact::Live), "{found:?}");
         assert_eq!(static_fields(&job()), static_fields(&new));
@@ -468,8 +614,10 @@ mod tests {
 
     #[test]
     fn adding_filter_counts_as_table_change() {
-        let mut new = with("/tables", json!([]));
-        new["selection"] = json!({"rules": [{"schema": "s", "table": "t", "where": "id > 1"}, {"schema": "logs"}]});
+        let new = with(
+            "/tables",
+            json!([{"schema": "s", "table": "t", "where": "id > 1"}, {"schema": "logs"}]),
+        );
         let found = differences(&job(), &new, UpdateBase::Running);
         let texts: Vec<&str> = found.iter().map(|difference| difference.text.as_str()).collect();
         assert_eq!(texts, ["tables: added logs.*; changed s.t"]);
@@ -477,11 +625,7 @@ mod tests {
 
     #[test]
     fn password_is_never_reported() {
-        let found = differences(
-            &job(),
-            &with("/sink/endpoint/password", json!({"text": "secret"})),
-            UpdateBase::Running,
-        );
+        let found = differences(&job(), &with("/sink/password", json!("secret")), UpdateBase::Running);
         assert_eq!(found[0].text, "sink.password differs");
     }
 }

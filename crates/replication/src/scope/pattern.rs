@@ -2,14 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::scope::name_regex::NameRegex;
+use crate::serialization::text_format::TextFormat;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Selects tables by their names on the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "exclude", title = "`[[exclude]]`")]
+#[schemars(description = "Tables that are never replicated, even if `[[tables]]` matches them.")]
 pub struct TablePattern {
+    /// The schema on the source. A name, or a regular expression between slashes that must match the whole name.
+    #[schemars(with = "String", length(min = 1), example = &"shop")]
     pub schema: NamePattern,
-    /// The table name or pattern; `None` matches every table in the schema.
+    /// The table on the source. A name, or a regular expression between slashes that must match the whole name.
+    #[schemars(with = "Option<String>", length(min = 1), example = &"/orders_[0-9]+/", extend("x-default" = "all tables"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<NamePattern>,
 }
@@ -65,20 +73,29 @@ impl std::fmt::Display for TablePattern {
     }
 }
 
-/// How a table's names differ on the target. `$1` refers to a capture group: of the schema pattern in `schema`, and of the table
-/// pattern in `table`. If that pattern is not a regular expression, the other pattern's groups are used.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The names of a table and its columns on the target. In `schema` and `table`, `$1` or `${1}` is the first group of the regular
+/// expression in `[[tables]]`.
+// `$1` in `schema` is a group of the schema pattern, and in `table` one of the table pattern. If that pattern is not a regular
+// expression, the other pattern's groups are used.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "to", title = "`to = { … }`")]
 pub struct Renaming {
-    /// The target schema; `None` keeps the source's name.
+    /// The schema on the target.
+    #[schemars(length(min = 1), example = &"shop_dr")]
+    #[schemars(extend("x-format" = TextFormat::TargetName, "x-default" = "as on the source"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
-    /// The target table name; `None` keeps the source's name.
+    /// The table on the target.
+    #[schemars(length(min = 1), example = &"o_$1", extend("x-format" = TextFormat::TargetName, "x-default" = "as on the source"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
-    /// Target column names, keyed by source column name.
+    /// Maps column names on the source to column names on the target.
+    #[schemars(extend("examples" = [{ "total": "amount" }], "x-format" = TextFormat::Identifier))]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, String>,
-    /// Generated source columns that are ordinary columns on the target. Their values are replicated instead of recomputed.
+    /// Generated columns that become ordinary columns on the target and receive the source's values. Requires `binlog_row_image =
+    /// FULL`.
+    #[schemars(extend("examples" = [["email_hash"]]))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_columns: Vec<String>,
 }

@@ -2,25 +2,34 @@
 
 use peer_schema::sql::name::TableName;
 use peer_schema::table::Transforms;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::scope::pattern::{Renaming, TablePattern};
+use crate::scope::pattern::{NamePattern, Renaming, TablePattern};
+use crate::serialization::text_format::TextFormat;
 
-/// One `[[tables]]` entry of a job file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The tables to replicate. The first block that matches a table applies. A job without `[[tables]]` replicates every table,
+/// except those in the system schemas and in peer's own schemas. `[[tables]]` and `[[exclude]]` together may contain up to 200
+/// regular expressions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "tables", title = "`[[tables]]`", extend("x-see" = "../guides/tables.md"))]
 pub struct TableRule {
     #[serde(flatten)]
     pub which: TablePattern,
-    /// SQL condition that selects the replicated rows; `None` selects all rows.
+    /// An SQL condition of at most 16 KiB. Only rows for which the condition is true are replicated.
+    #[schemars(length(min = 1), example = &"region = 'eu'")]
+    #[schemars(extend("x-format" = TextFormat::RowFilter, "x-default" = "all rows", "x-see" = "../guides/row-filters.md"))]
     #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// The replicated columns in target order; empty selects all columns.
+    /// The columns to replicate, in their order on the target. The list must include every column of the key.
+    #[schemars(length(min = 1), extend("examples" = [["id", "total"]], "x-default" = "all columns"))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
-    /// Names that differ on the target.
+    /// The names on the target.
     #[serde(default, skip_serializing_if = "Renaming::is_empty")]
     pub to: Renaming,
-    /// Declares that other tables are merged into the same target table, and that their keys never overlap.
+    /// Declares that other tables or jobs write to the same target table, and that their keys never overlap.
+    #[schemars(extend("default" = false))]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub merge: bool,
     #[serde(flatten)]
@@ -38,6 +47,14 @@ impl TableRule {
             merge: false,
             transforms: Transforms::default(),
         }
+    }
+
+    /// Returns a rule that replicates one table unchanged.
+    pub(crate) fn exact(name: &TableName) -> Self {
+        Self::plain(TablePattern {
+            schema: NamePattern::Exact(name.schema.clone()),
+            table: Some(NamePattern::Exact(name.table.clone())),
+        })
     }
 
     /// Whether the rule replicates its tables unchanged.

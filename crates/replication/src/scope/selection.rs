@@ -1,6 +1,6 @@
 //! Which source tables a job replicates, and how each is mapped to the target.
 //!
-//! `config::job_tables` stores the selection in the job's spec. It is resolved against the source's actual tables when the task
+//! The selection is part of the job's spec. It is resolved against the source's actual tables when the task
 //! starts (`peer_mysql::source::tables`) and for `peer plan`. This module does no I/O. Columns are mapped by
 //! `scope::table_map`.
 
@@ -275,21 +275,15 @@ pub fn target_schemas(exact: &[TableName], selection: &Selection) -> BTreeSet<St
 /// Returns the selection as a list of rules, with exact tables expressed as rules. If the job names no tables, the result matches
 /// every table.
 pub fn rules_of<'a>(exact: &[TableName], selection: &'a Selection) -> Cow<'a, [TableRule]> {
-    let plain = |schema, table| TableRule::plain(TablePattern { schema, table });
     if !selection.rules.is_empty() {
         return Cow::Borrowed(&selection.rules);
     }
     if exact.is_empty() {
         static EVERY_NAME: LazyLock<NameRegex> = LazyLock::new(|| NameRegex::new(".*"));
-        return Cow::Owned(vec![plain(NamePattern::Regex(EVERY_NAME.clone()), None)]);
+        let schema = NamePattern::Regex(EVERY_NAME.clone());
+        return Cow::Owned(vec![TableRule::plain(TablePattern { schema, table: None })]);
     }
-    let of = |name: &TableName| {
-        plain(
-            NamePattern::Exact(name.schema.clone()),
-            Some(NamePattern::Exact(name.table.clone())),
-        )
-    };
-    Cow::Owned(exact.iter().map(of).collect())
+    Cow::Owned(exact.iter().map(TableRule::exact).collect())
 }
 
 #[cfg(test)]

@@ -1,21 +1,35 @@
 //! Job options whose value is one of a few keywords.
 
-/// Defines an enum option whose keywords are the same in job.toml and in the stored job.
+/// Defines an enum option with its keywords. Unlike the derived schema, its schema lists the keywords in this order.
 macro_rules! choice {
-    ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $variant:ident = $word:literal,)* }) => {
+    ($(#[$doc:meta])* $visibility:vis enum $name:ident { $($(#[$meta:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-        pub enum $name {
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, strum::VariantArray)]
+        $visibility enum $name {
             $($(#[$meta])* #[serde(rename = $word)] $variant,)*
         }
 
         impl $name {
-            /// All variants with their keywords, the default first.
-            pub const ALL: &[(&str, Self)] = &[$(($word, Self::$variant)),*];
-
             /// Returns the keyword used in job.toml.
-            pub fn as_str(self) -> &'static str {
-                Self::ALL[self as usize].0
+            #[allow(dead_code, reason = "not every option is printed")]
+            $visibility fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)*
+                }
+            }
+        }
+
+        impl schemars::JsonSchema for $name {
+            fn inline_schema() -> bool {
+                true
+            }
+
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({ "type": "string", "enum": [$($word),*] })
             }
         }
     };

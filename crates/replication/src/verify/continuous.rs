@@ -6,29 +6,80 @@
 use std::collections::BTreeSet;
 
 use peer_schema::sql::name::TableName;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 use crate::diagnostic::redactable::Redactable;
 use crate::redactable;
+use crate::serialization::choice::choice;
 use crate::serialization::default_value::is_default;
+use crate::serialization::quantity::{DAY, MINUTE, RowRate, Time};
 use crate::verify::report::VerifyReport;
 use crate::verify::verdict::Verdict;
 
 /// `[verify]` of a job with `mode = "continuous"`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
 pub struct ContinuousSpec {
-    /// The maximum number of rows read per second on each side, shared between rechecks of changed rows and the full pass.
+    /// The read limit on each server. The limit applies separately to recently changed rows and to the full pass.
+    #[schemars(example = &"1000 rows/s")]
+    // The maximum keeps continuous verification a light background load. A manual `peer verify` has no such limit.
+    #[serde(rename = "rate", with = "RowRate::<10, 100_000>")]
+    #[default = 5000]
     pub rows_per_s: u64,
-    /// How long a comparison of all rows may take.
+    /// The time that one comparison of all rows may take.
+    #[schemars(example = &"1 d")]
+    #[serde(rename = "full_pass", with = "Time::<MINUTE, { 90 * DAY }>")]
+    #[default(7 * DAY)]
     pub full_pass_ms: u64,
 }
 
-impl Default for ContinuousSpec {
-    fn default() -> Self {
-        Self {
-            rows_per_s: 5000,
-            full_pass_ms: 7 * 86_400_000,
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub(crate) enum VerifyKeys {
+    Mode(VerifyMode),
+    Table(VerifyTable),
+}
+
+/// Continuous verification, which compares source and target while the job runs and repairs nothing. Requires a MySQL target.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "verify", title = "`[verify]`", extend("x-see" = "../guides/verification.md"))]
+pub(crate) struct VerifyTable {
+    /// With `manual`, only `peer verify` compares rows.
+    #[serde(default)]
+    mode: VerifyMode,
+    #[serde(flatten)]
+    settings: ContinuousSpec,
+}
+
+choice! {
+    pub(crate) enum VerifyMode {
+        #[default]
+        Continuous = "continuous",
+        Manual = "manual",
+    }
+}
+
+impl From<Option<ContinuousSpec>> for VerifyKeys {
+    fn from(settings: Option<ContinuousSpec>) -> Self {
+        let mode = VerifyMode::Continuous;
+        match settings {
+            None => Self::Mode(VerifyMode::Manual),
+            Some(settings) if is_default(&settings) => Self::Mode(mode),
+            Some(settings) => Self::Table(VerifyTable { mode, settings }),
         }
+    }
+}
+
+impl From<VerifyKeys> for Option<ContinuousSpec> {
+    fn from(keys: VerifyKeys) -> Self {
+        let (mode, settings) = match keys {
+            VerifyKeys::Mode(mode) => (mode, ContinuousSpec::default()),
+            VerifyKeys::Table(table) => (table.mode, table.settings),
+        };
+        (mode == VerifyMode::Continuous).then_some(settings)
     }
 }
 

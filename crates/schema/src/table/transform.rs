@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use itertools::Itertools;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::sql::name::{TableName, is_same_name, quoted};
@@ -14,19 +15,34 @@ use crate::sql::name::{TableName, is_same_name, quoted};
 /// Maximum characters in an added text column. It holds any schema or table name.
 pub const ADDED_TEXT_CHARS: u32 = 64;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Transforms {
-    /// Columns that only the target has, by name.
+    /// Columns to add on the target, by name. Each has either a constant `value`, or `from` with `schema`, `table` or
+    /// `commit-time`. With `origin = true`, the column leads the primary and unique keys, and identifies the rows of one shard.
+    #[schemars(extend("examples" = [{ "shard": { "from": "schema", "origin": true } }]))]
+    #[schemars(extend("x-type" = "table of tables"))]
+    #[schemars(extend("x-see" = "../guides/transforms.md"))]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub add: BTreeMap<String, AddedColumn>,
-    /// Masks by the column's name on the source.
+    /// Masks, by the column's name on the source. Each is `"null"`, `{ value = … }`, `{ keep_last = N }` or `{ hash = { secret =
+    /// "NAME" } }`.
+    #[schemars(extend("examples" = [{ "phone": { "keep_last": 4 } }]))]
+    #[schemars(extend("x-type" = "table of masks"))]
+    #[schemars(extend("x-see" = "../guides/transforms.md"))]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mask: BTreeMap<String, Mask>,
+    /// What a delete does on the target. `"apply"` deletes the row, `"skip"` keeps it, and `{ set = "COLUMN" }` keeps it and sets
+    /// an added column to the time of the delete.
+    #[schemars(extend("examples" = [{ "set": "deleted_at" }]))]
+    #[schemars(extend("default" = OnDelete::Apply))]
+    #[schemars(extend("x-type" = "string or table"))]
+    #[schemars(extend("x-see" = "../guides/transforms.md"))]
     #[serde(default, skip_serializing_if = "OnDelete::is_apply")]
     pub on_delete: OnDelete,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub struct AddedColumn {
     #[serde(flatten)]
     pub value: AddedValue,
@@ -35,23 +51,26 @@ pub struct AddedColumn {
     pub is_origin: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline)]
 pub enum AddedValue {
     Value(Constant),
     From(AddedFrom),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
 pub enum AddedFrom {
     Schema,
     Table,
     CommitTime,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(inline)]
 pub enum Constant {
     Integer(i64),
     Text(String),
@@ -76,27 +95,30 @@ impl Constant {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline)]
 pub enum Mask {
     Null,
     Value(Constant),
     /// Replaces all but this many trailing characters with `*`.
-    KeepLast(u16),
+    KeepLast(#[schemars(range(min = 1, max = 255), example = 4)] u16),
     /// HMAC-SHA256, whose key is a secret of the source's site.
     Hash {
+        #[schemars(example = &"pii", extend("x-format" = "secret-name"))]
         secret: String,
     },
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline)]
 pub enum OnDelete {
     #[default]
     Apply,
     Skip,
     /// A soft delete, which sets this added column to the commit time.
-    Set(String),
+    Set(#[schemars(example = &"deleted_at", extend("x-format" = "identifier"))] String),
 }
 
 impl OnDelete {

@@ -1,42 +1,72 @@
 //! `[sink] kind = "kafka"` of a valid job: the cluster, its topics and its transactions.
 //!
-//! Built by `config::job_kafka` and used by `peer_kafka`. `job::kafka::spec` defines the record format.
+//! Used by `peer_kafka`. `job::kafka::spec` defines the record format.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 use crate::job::database::DatabaseSpec;
 use crate::job::kafka::spec::RecordSpec;
 use crate::serialization::choice::choice;
+use crate::serialization::quantity::{DAY, MINUTE, SECOND, Time};
+use crate::serialization::text_format::TextFormat;
 
 /// Batch size, in bytes, that every Kafka version accepts by default.
 pub const MESSAGE_BYTES_DEFAULT: usize = 1_000_000;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// `[sink]` of a job that writes to Kafka. Serialize it only as part of a job, which adds the keys of the brokers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KafkaSink {
     /// The first entry of `brokers`, with credentials and TLS settings. The user is empty if the cluster needs no authentication.
+    #[serde(skip)]
     pub endpoint: DatabaseSpec,
     /// Host and port of the remaining entries of `brokers`.
+    #[serde(skip)]
     pub other_brokers: Vec<(String, u16)>,
+    /// The SASL mechanism.
+    #[serde(default)]
     pub sasl: SaslMechanism,
-    /// The compacted topic with the job's fence, progress and table definitions.
+    /// The topic that stores the job's position, owner and table definitions. Never delete this topic while the job exists. The
+    /// name must not begin with `__`.
+    #[schemars(length(min = 1), example = &"team.peer.orders")]
+    #[schemars(extend("x-format" = TextFormat::UnreservedTopicName))]
+    #[schemars(extend("x-explicit" = true))]
+    #[schemars(extend("x-implied" = "`peer.` and the job's name"))]
     pub meta_topic: String,
-    /// Prefix of the transactional id. The full id ends with the meta topic's name.
+    /// The transactional ID is this prefix followed by the name of the meta topic.
+    #[schemars(length(min = 1), example = &"team.", extend("x-format" = TextFormat::UnreservedTopicName))]
+    #[serde(default)]
     pub transactional_id_prefix: String,
-    /// Milliseconds after which the broker aborts an open transaction.
+    /// The timeout of a Kafka transaction. Must not exceed the broker's `transaction.max.timeout.ms`.
+    #[schemars(example = &"5 m", extend("x-explicit" = true))]
+    #[serde(default = "default_transaction_timeout_ms")]
+    #[serde(rename = "transaction_timeout", with = "Time::<{ 3 * SECOND }, DAY>")]
     pub transaction_timeout_ms: u64,
-    /// How to handle a source transaction that is too large for a normal Kafka transaction.
+    /// `split` commits a large source transaction in parts of 64 MiB or 2 s. With `whole`, the job fails if a transaction takes
+    /// longer than `transaction_timeout`.
+    #[serde(default)]
     pub large_transactions: LargeTransactionPolicy,
+    /// The compression of record batches.
+    #[serde(default)]
     pub compression: RecordCompression,
-    pub topics: TopicSettings,
-    /// Format, topic names, keys and partitions of the records.
+    #[serde(flatten)]
     pub records: RecordSpec,
-    /// Whether record values are written to standard output instead of the brokers. Only `peer copy` sets this; a job file
-    /// cannot.
+    /// How missing topics are created.
+    #[serde(default)]
+    pub topics: TopicSettings,
+    /// Whether record values are written to standard output instead of the brokers. Only `peer copy` sets this.
+    #[schemars(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stdout: bool,
+}
+
+/// As in Kafka's own clients.
+fn default_transaction_timeout_ms() -> u64 {
+    MINUTE
 }
 
 impl KafkaSink {
@@ -66,21 +96,20 @@ impl KafkaSink {
     }
 }
 
-/// `sasl` of a job file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SaslMechanism {
-    /// The password is sent to the broker unhashed.
-    #[serde(rename = "plain")]
-    Plain,
-    #[serde(rename = "scram-sha-256")]
-    ScramSha256,
-    #[serde(rename = "scram-sha-512")]
-    ScramSha512,
+choice! {
+    /// `sasl` of a job file.
+    pub enum SaslMechanism {
+        #[default]
+        ScramSha512 = "scram-sha-512",
+        ScramSha256 = "scram-sha-256",
+        /// The password is sent to the broker unhashed.
+        Plain = "plain",
+    }
 }
 
 choice! {
     /// `large_transactions` of a job file.
-    LargeTransactionPolicy {
+    pub enum LargeTransactionPolicy {
         /// The transaction is committed in parts, each exactly once.
         #[default]
         Split = "split",
@@ -89,27 +118,34 @@ choice! {
     }
 }
 
-/// `compression` of a Kafka sink.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "lowercase")]
-pub enum RecordCompression {
-    None,
-    /// LZ4 frames.
-    Lz4,
-    Snappy,
-    Gzip,
-    Zstd,
+choice! {
+    /// `compression` of a Kafka sink.
+    pub enum RecordCompression {
+        /// LZ4 frames.
+        #[default]
+        Lz4 = "lz4",
+        Zstd = "zstd",
+        Snappy = "snappy",
+        Gzip = "gzip",
+        None = "none",
+    }
 }
 
-/// `[sink.topics]` of a job file. Topics that exist are never changed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How missing topics are created. Existing topics are never altered.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "topics", title = "`[sink.topics]`")]
+#[serde(default)]
 pub struct TopicSettings {
+    /// Creates missing topics. With `false`, `peer check` prints the commands that create them.
+    #[default = true]
     pub create: bool,
-    /// Number of partitions of each data topic; `None` uses the broker's default.
+    /// The number of partitions of a new topic.
+    #[schemars(range(min = 1, max = 10_000), example = 6, extend("x-default" = "the broker's"))]
     pub partitions: Option<u32>,
-    /// Replication factor; `None` uses the broker's default.
+    /// The replication factor of a new topic. With three or more replicas, the job also sets `min.insync.replicas=2`.
+    #[schemars(range(min = 1, max = 100), example = 3, extend("x-default" = "the broker's"))]
     pub replication: Option<u16>,
-    /// Kafka configuration of each data topic, such as `cleanup.policy`.
+    /// Kafka settings for the topics that hold rows.
+    #[schemars(extend("examples" = [{ "cleanup.policy": "compact" }]))]
     pub config: BTreeMap<String, String>,
 }

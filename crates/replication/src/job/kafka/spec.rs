@@ -1,45 +1,65 @@
 //! A job's settings for Kafka records: format, topics, keys and partitions.
 //!
-//! Parsed by `config::job_format` and used by `encoder`. Defaults are not serialized, so adding an option does not change stored
-//! jobs.
+//! Used by `peer_kafka::format::encoder`, which also checks that the tables have the columns that are named here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 use crate::job::kafka::topic::TopicTemplate;
 use crate::serialization::choice::choice;
-use crate::serialization::default_value::is_default;
+use crate::serialization::quantity::{DAY, Time};
+use crate::serialization::text_format::TextFormat;
 
 /// Lists of column names, keyed by `schema.table`. All names are as they appear in the records, after any renaming.
 pub type ColumnLists = BTreeMap<String, Vec<String>>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The keys of `[sink]` that say how rows become records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecordSpec {
-    /// The value of `{prefix}` in topic names. Debezium records also use it as the server's logical name.
+    /// The value of `{prefix}` in `topic`; Debezium's `topic.prefix`.
+    #[schemars(example = &"shop")]
+    #[schemars(extend("x-format" = TextFormat::TopicName, "x-explicit" = true, "x-implied" = "the job's name"))]
     pub topic_prefix: String,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The record format. Only the options table of the selected format may be present.
+    #[schemars(extend("x-see" = "kafka-formats.md"))]
+    #[serde(default)]
     pub format: RecordFormat,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The template for topic names, with any of `{prefix}`, `{schema}` and `{table}`.
+    #[schemars(with = "String", example = &"{prefix}.{table}", extend("x-format" = TextFormat::TopicTemplate))]
+    #[serde(default)]
     pub topic: TopicTemplate,
-    /// How tables without `partition_columns` are partitioned.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// Whether the record's key or the table's name selects the partition.
+    #[serde(default)]
     pub partition: Partitioning,
-    /// The columns whose values choose the partition.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The columns that select the partition for a table. If you change this setting, new records of a row may go to a different
+    /// partition than its earlier records.
+    #[schemars(extend("examples" = [{ "shop.items": ["order_id"] }], "x-type" = "table of column lists, by `\"schema.table\"`"))]
+    #[serde(default)]
     pub partition_columns: ColumnLists,
-    /// The columns to use as the record key instead of the table's MySQL key.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The columns of the record key for a table; Debezium's `message.key.columns`. If you change this setting, new records of a
+    /// row have a different key than its earlier records.
+    #[schemars(extend("examples" = [{ "shop.orders": ["customer_id", "id"] }]))]
+    #[schemars(extend("x-type" = "table of column lists, by `\"schema.table\"`"))]
+    #[schemars(extend("x-default" = "the table's key"))]
+    #[serde(default)]
     pub key_columns: ColumnLists,
-    /// How to handle a row that is too large for its topic.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// What happens to a record that is too large for its topic. `fail` stops the job, `skeleton` omits values of more than 32
+    /// bytes, and `truncate` shortens the longest values.
+    #[schemars(extend("x-see" = "kafka-formats.md"))]
+    #[serde(default)]
     pub oversized: Oversized,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// Options of `debezium-json`.
+    #[serde(default)]
     pub debezium: DebeziumSpec,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// Options of `canal-json`.
+    #[serde(default)]
     pub canal: CanalSpec,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// Options of `maxwell-json`.
+    #[serde(default)]
     pub maxwell: MaxwellSpec,
 }
 
@@ -94,184 +114,104 @@ impl RecordSpec {
         }
     }
 
-    /// Whether switching to `other` could change the bytes, partition or topic of any record key. The job's tables are unknown
-    /// here, so a changed type mode counts even if no key column has that type. Column lists are ignored, because they must
-    /// remain editable for renamed columns and new tables.
-    pub(crate) fn changes_keys(&self, other: &Self) -> bool {
-        let settings = [self, other].map(|spec| {
-            (
-                (spec.format, &spec.topic_prefix, &spec.topic),
-                spec.partition,
-                spec.active_debezium().map(DebeziumSpec::key_settings),
-                (spec.canal.enum_as, spec.canal.zero_dates, spec.maxwell.zero_dates),
-            )
-        });
-        settings[0] != settings[1]
-    }
-
     fn active_debezium(&self) -> Option<&DebeziumSpec> {
         (self.format == RecordFormat::DebeziumJson).then_some(&self.debezium)
     }
 }
 
-/// `[sink.debezium]` of job.toml.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Options of `format = "debezium-json"`.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "debezium", title = "`[sink.debezium]`", extend("x-see" = "kafka-formats.md"))]
 #[serde(default)]
 pub struct DebeziumSpec {
-    /// The Debezium release whose record format is written.
-    #[serde(skip_serializing_if = "is_default")]
+    /// The Debezium release whose envelope and types are written. With `schemas = true`, changing this setting requires a new
+    /// copy.
     pub compat: DebeziumVersion,
-    /// Each key and value carries its Kafka Connect schema.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes the Kafka Connect schema in each key and value; the converter's `schemas.enable`.
     pub schemas: bool,
-    /// A record without a value follows each delete.
-    #[serde(skip_serializing_if = "is_true")]
+    /// Writes a tombstone after each delete; `tombstones.on.delete`.
+    #[default = true]
     pub tombstones: bool,
-    /// TRUNCATE is written as a record with `op` = `t`.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Writes `TRUNCATE` as a record with `"op":"t"`.
     pub truncates: bool,
-    /// Whether DDL is written to the schema change topic, whose name is `topic_prefix`.
-    #[serde(skip_serializing_if = "is_true")]
+    /// Writes schema changes to the topic `PREFIX`.
+    #[default = true]
     pub schema_changes: bool,
-    /// Transactions have BEGIN and END records, and their rows are numbered.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Writes BEGIN and END records to the topic `PREFIX.transaction`, and adds `transaction` to each row.
     pub transactions: bool,
-    /// The time between two heartbeat records. `None` if there are none.
-    #[serde(skip_serializing_if = "is_default")]
+    /// The interval of heartbeat records in the topic `__debezium-heartbeat.PREFIX`.
+    #[schemars(example = &"10 s")]
+    // In an idle job, each heartbeat needs its own Kafka transaction, which takes up to 25 ms.
+    #[serde(rename = "heartbeat", with = "Time::<100, DAY>")]
     pub heartbeat_ms: Option<u64>,
-    /// `source.query` holds the statement.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes the statement that changed the row, up to 16 KiB; `include.query`. Requires `binlog_rows_query_log_events = ON`.
+    /// The statement may show values of columns that the job omits.
     pub query: bool,
-    /// Schemas and schema changes hold the comments of columns and tables.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes table and column comments in schemas; `include.schema.comments`. With `schemas = true`, changing this setting
+    /// requires a new copy.
     pub comments: bool,
-    /// Whether schemas include the MySQL type of each column.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes the MySQL type of each column in schemas; `datatype.propagate.source.type=.+`.
     pub source_types: bool,
-    #[serde(skip_serializing_if = "is_default")]
+    /// With `debezium`, each record has the `__debezium.context.…` headers.
     pub headers: ContextHeaders,
-    #[serde(skip_serializing_if = "is_default")]
+    /// With `avro`, characters that Avro forbids in names become `_`; `schema.name.adjustment.mode` and
+    /// `field.name.adjustment.mode`.
     pub names: NameAdjustment,
-    #[serde(skip_serializing_if = "is_default")]
+    /// How DECIMAL is written; `decimal.handling.mode`. `precise` is the unscaled number in base64, and its scale is only in the
+    /// schema.
     pub decimal: DecimalMode,
-    #[serde(skip_serializing_if = "is_default")]
+    /// How BIGINT UNSIGNED is written; `bigint.unsigned.handling.mode`. With `long`, values of 2^63 and above become negative.
     pub unsigned: UnsignedMode,
-    /// How BINARY, VARBINARY and BLOB are written.
-    #[serde(skip_serializing_if = "is_default")]
+    /// How BINARY, VARBINARY and BLOB are written; `binary.handling.mode`.
     pub binary: BinaryMode,
-    #[serde(skip_serializing_if = "is_default")]
+    /// How temporal types are written; `time.precision.mode`.
     pub time: TimeMode,
-    /// TINYINT(1) is written as a boolean.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Writes TINYINT(1) as a boolean. Every value except 0 is `true`.
     pub tinyint1_as_bool: bool,
-    /// Whether NULL is written as the column's default, which reproduces a Debezium bug.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Writes NULL as the column's default value, as Debezium does.
     pub null_as_default: bool,
-    /// Whether to accept a `time` mode even if it cannot represent every value of a column. Debezium always accepts such a
-    /// mode.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Accepts a table even if the `time` mode cannot represent every value of the table's columns. Debezium also accepts such
+    /// tables.
     pub lossy_times: bool,
 }
 
-impl Default for DebeziumSpec {
-    fn default() -> Self {
-        Self {
-            compat: DebeziumVersion::default(),
-            schemas: false,
-            tombstones: true,
-            truncates: false,
-            schema_changes: true,
-            transactions: false,
-            heartbeat_ms: None,
-            query: false,
-            comments: false,
-            source_types: false,
-            headers: ContextHeaders::default(),
-            names: NameAdjustment::default(),
-            decimal: DecimalMode::default(),
-            unsigned: UnsignedMode::default(),
-            binary: BinaryMode::default(),
-            time: TimeMode::default(),
-            tinyint1_as_bool: false,
-            null_as_default: false,
-            lossy_times: false,
-        }
-    }
-}
-
-impl DebeziumSpec {
-    fn key_settings(&self) -> impl PartialEq + use<> {
-        (
-            self.schemas.then_some((self.compat, self.comments)),
-            (self.names, self.decimal, self.unsigned, self.binary, self.time),
-            (self.tinyint1_as_bool, self.null_as_default),
-        )
-    }
-}
-
-/// `[sink.canal]` of job.toml.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Options of `format = "canal-json"`.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "canal", title = "`[sink.canal]`", extend("x-see" = "kafka-formats.md"))]
 #[serde(default)]
 pub struct CanalSpec {
-    /// DDL and TRUNCATE are written to the topic of their table.
-    #[serde(skip_serializing_if = "is_true")]
+    /// Writes schema changes and `TRUNCATE` to the table's topic, with `"isDdl":true`.
+    #[default = true]
     pub schema_changes: bool,
-    #[serde(skip_serializing_if = "is_default")]
+    /// Whether ENUM and SET are written as index and bit mask, or as labels.
     pub enum_as: EnumMode,
-    /// How `0000-00-00` is written.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Whether `0000-00-00` is written as text or as null.
     pub zero_dates: ZeroDates,
 }
 
-impl Default for CanalSpec {
-    fn default() -> Self {
-        Self {
-            schema_changes: true,
-            enum_as: EnumMode::default(),
-            zero_dates: ZeroDates::default(),
-        }
-    }
-}
-
-/// `[sink.maxwell]` of job.toml.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Options of `format = "maxwell-json"`.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "maxwell", title = "`[sink.maxwell]`", extend("x-see" = "kafka-formats.md"))]
 #[serde(default)]
 pub struct MaxwellSpec {
-    /// DDL is written to the topic of its table.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Writes `table-create`, `table-alter` and `table-drop` records to the table's topic.
     pub schema_changes: bool,
-    /// The copy is written as `bootstrap-…` records instead of plain inserts.
-    #[serde(skip_serializing_if = "is_true")]
+    /// Writes the copy as `bootstrap-start`, `bootstrap-insert` and `bootstrap-complete` records. With `false`, copied rows are
+    /// plain inserts.
+    #[default = true]
     pub bootstrap: bool,
-    /// Rows carry their statement.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes the statement that changed the row.
     pub query: bool,
-    /// Rows carry `position`, `gtid`, `server_id` and `thread_id`.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes `position`, `gtid`, `server_id` and `thread_id`.
     pub position: bool,
-    /// Rows carry `primary_key` and `primary_key_columns`.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Includes `primary_key` and `primary_key_columns`.
     pub primary_key: bool,
-    /// How `0000-00-00` is written.
-    #[serde(skip_serializing_if = "is_default")]
+    /// Whether `0000-00-00` is written as text or as null.
     pub zero_dates: ZeroDates,
-}
-
-impl Default for MaxwellSpec {
-    fn default() -> Self {
-        Self {
-            schema_changes: false,
-            bootstrap: true,
-            query: false,
-            position: false,
-            primary_key: false,
-            zero_dates: ZeroDates::default(),
-        }
-    }
 }
 
 choice! {
-    RecordFormat {
+    pub enum RecordFormat {
         /// Debezium's envelope, as Kafka Connect's JSON converter writes it.
         #[default]
         DebeziumJson = "debezium-json",
@@ -282,7 +222,7 @@ choice! {
 }
 
 choice! {
-    Partitioning {
+    pub enum Partitioning {
         /// Partition by the row's key. A keyless table uses a single partition.
         #[default]
         Key = "key",
@@ -292,7 +232,7 @@ choice! {
 
 choice! {
     /// How to handle a row that is too large for its topic.
-    Oversized {
+    pub enum Oversized {
         #[default]
         Fail = "fail",
         /// Omit the row's long values.
@@ -303,7 +243,7 @@ choice! {
 }
 
 choice! {
-    DebeziumVersion {
+    pub enum DebeziumVersion {
         /// Release 3.7.1.
         #[default]
         V3_7 = "3.7",
@@ -315,7 +255,7 @@ choice! {
 }
 
 choice! {
-    ContextHeaders {
+    pub enum ContextHeaders {
         #[default]
         None = "none",
         /// Records get the `__debezium.context.…` headers of the selected Debezium release.
@@ -324,7 +264,7 @@ choice! {
 }
 
 choice! {
-    NameAdjustment {
+    pub enum NameAdjustment {
         #[default]
         None = "none",
         /// Characters that Avro forbids become `_`.
@@ -333,7 +273,7 @@ choice! {
 }
 
 choice! {
-    DecimalMode {
+    pub enum DecimalMode {
         /// Write the unscaled integer value as bytes.
         #[default]
         Precise = "precise",
@@ -344,7 +284,7 @@ choice! {
 }
 
 choice! {
-    UnsignedMode {
+    pub enum UnsignedMode {
         /// Write a signed 64-bit integer, so that values of 2^63 and above wrap around to negative.
         #[default]
         Long = "long",
@@ -354,7 +294,7 @@ choice! {
 }
 
 choice! {
-    BinaryMode {
+    pub enum BinaryMode {
         /// As bytes, which are base64 in JSON.
         #[default]
         Bytes = "bytes",
@@ -365,7 +305,7 @@ choice! {
 }
 
 choice! {
-    TimeMode {
+    pub enum TimeMode {
         /// Write milliseconds or microseconds, depending on the column's precision.
         #[default]
         Adaptive = "adaptive",
@@ -382,7 +322,7 @@ choice! {
 
 choice! {
     /// How Canal writes ENUM and SET.
-    EnumMode {
+    pub enum EnumMode {
         /// As the index or the bit mask.
         #[default]
         Number = "number",
@@ -392,40 +332,10 @@ choice! {
 
 choice! {
     /// How Canal and Maxwell write `0000-00-00`.
-    ZeroDates {
+    pub enum ZeroDates {
         /// As MySQL prints it.
         #[default]
         Text = "text",
         Null = "null",
-    }
-}
-
-fn is_true(value: &bool) -> bool {
-    *value
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn defaults_are_not_serialized() {
-        let mut spec = RecordSpec::new("p");
-        assert_eq!(serde_json::to_string(&spec).unwrap(), r#"{"topic_prefix":"p"}"#);
-        (spec.debezium.compat, spec.debezium.tombstones) = (DebeziumVersion::V2_5, false);
-        let text = r#"{"topic_prefix":"p","debezium":{"compat":"2.5","tombstones":false}}"#;
-        assert_eq!(serde_json::to_string(&spec).unwrap(), text);
-        assert_eq!(serde_json::from_str::<RecordSpec>(text).unwrap(), spec);
-    }
-
-    #[test]
-    fn schemaless_keys_are_independent_of_debezium_version() {
-        let mut old = RecordSpec::new("p");
-        let mut new = RecordSpec::new("p");
-        (new.debezium.compat, new.oversized) = (DebeziumVersion::V3_3, Oversized::Skeleton);
-        assert!(!old.changes_keys(&new));
-        (old.debezium.schemas, new.debezium.schemas) = (true, true);
-        assert!(old.changes_keys(&new));
-        assert!(old.changes_keys(&RecordSpec::new("p")));
     }
 }

@@ -3,8 +3,9 @@
 use peer_replication::apply::{OnConflict, RowCheck};
 use peer_replication::ddl::DdlAction;
 use peer_replication::job::database::{Secret, TlsMode};
+use peer_replication::job::document::to_document;
 use peer_replication::job::job_file::JobFile;
-use peer_replication::job::{ExistingTable, StartPoint};
+use peer_replication::job::{ApplySpec, Compression, ExistingTable, LinkSpec, StartPoint};
 use peer_replication::stream::DdlKind;
 
 use super::*;
@@ -210,7 +211,7 @@ fn default_copy_settings_are_not_serialized() {
     let spec = parse_job(&text).expect("valid");
     assert_eq!((spec.source.snapshot.parallel, spec.source.snapshot.chunk_rows), (8, 500));
     assert_eq!(spec.sink.as_mysql().expect("MySQL").existing_table, ExistingTable::Merge);
-    let stored = serde_json::to_value(parse_job(SMALL).expect("valid")).expect("writes");
+    let stored = to_document(&parse_job(SMALL).expect("valid"));
     assert!(stored["source"].get("snapshot").is_none() && stored["sink"].get("existing_table").is_none());
     let found = faults(&format!("{SMALL}[source.snapshot]\nparallel = 17\n"));
     assert!(found[0].starts_with("PEER1104 `source.snapshot.parallel`"), "{found:?}");
@@ -221,8 +222,8 @@ fn parses_conflict_policy() {
     let text = SMALL.replace("[sink]", "[sink]\non_conflict = \"target-wins\"") + "[apply]\ncheck = \"image\"\n";
     let policy = parse_job(&text).expect("is valid").conflict_policy();
     assert_eq!((policy.on_conflict, policy.check), (OnConflict::TargetWins, RowCheck::Image));
-    let stored = serde_json::to_value(parse_job(SMALL).expect("is valid")).expect("writes");
-    assert!(stored["sink"].get("on_conflict").is_none() && stored["apply"].get("check").is_none());
+    let policy = parse_job(SMALL).expect("is valid").conflict_policy();
+    assert_eq!((policy.on_conflict, policy.check), (OnConflict::Pause, RowCheck::Key));
 }
 
 #[test]
@@ -257,7 +258,7 @@ fn start_accepts_keyword_gtid_set_or_position() {
         (format!("{{ gtid = \"{set}\" }}"), serde_json::json!({ "gtid": set })),
         (
             "{ file = \"binlog.000003\", position = 157 }".to_owned(),
-            serde_json::json!({ "file": { "file": "binlog.000003", "offset": 157 } }),
+            serde_json::json!({ "file": "binlog.000003", "position": 157 }),
         ),
     ] {
         assert_eq!(start(&text).expect("is valid"), expected);
@@ -332,8 +333,9 @@ fn invalid_constraint_is_reported_with_location() {
 
 #[test]
 fn unmapped_exact_tables_need_no_rules() {
-    let json = serde_json::to_value(parse_job(SMALL).expect("is valid")).expect("writes");
-    assert!(json.get("selection").is_none(), "{json}");
+    let spec = parse_job(&format!("{SMALL}merge = false")).expect("is valid");
+    assert!(spec.tables.len() == 1 && spec.selection.is_empty(), "{spec:?}");
+    let json = to_document(&spec);
     assert_eq!(json["tables"], serde_json::json!([{ "schema": "shop", "table": "orders" }]));
 }
 
@@ -360,7 +362,7 @@ skip = ["dml.delete", "dml.update", "dml.delete"]
         "excludes": [{ "schema": "shop", "table": "/_tmp_.*/" }],
         "skip": ["delete", "update"],
     });
-    assert_eq!((&json["selection"], &json["tables"]), (&expected, &serde_json::json!([])));
+    assert_eq!((serde_json::json!(spec.selection), spec.tables.len()), (expected, 0));
     assert_eq!(serde_json::from_value::<JobSpec>(json).expect("reads"), spec);
 }
 
@@ -521,8 +523,8 @@ fn invalid_transforms_are_refused_without_showing_a_key() {
         ("add = { a = { value = \"eu \" } }", "not ending in a space"),
         ("mask = { a = \"hash\" }", "`keep_last` or `hash`"),
         ("mask = { a = { keep_last = 0 } }", "from 1 to 255"),
-        ("mask = { a = { hash = \"the-key\" } }", "names no secret"),
-        ("on_delete = \"soft\"", "names the column to set"),
+        ("mask = { a = { hash = \"the-key\" } }", "a table with `secret`"),
+        ("on_delete = \"soft\"", "a table with `set`"),
     ] {
         let refusal = parse_job(&format!("{SMALL}{rule}")).expect_err(rule).to_string();
         assert!(refusal.contains(found) && !refusal.contains("the-key"), "{refusal}");
@@ -591,8 +593,62 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
     ] {
         let spec = parse_job(text).unwrap_or_else(|faults| panic!("{faults}"));
         let printed = JobFile::new(&spec).render().0;
-        assert_eq!(parse_job(&printed), Ok(spec), "{printed}");
+        assert_eq!(parse_job(&printed).as_ref(), Ok(&spec), "{printed}");
+        assert_eq!(serde_json::from_value::<JobSpec>(to_document(&spec)).expect("reads"), spec);
     }
+}
+
+#[test]
+fn stored_job_is_its_job_file() {
+    let spec = parse_job(&format!("{SMALL}[link]\nrate = '3000 kB/s'\ncompression = 'lz4'")).expect("is valid");
+    let expected = serde_json::json!({
+        "name": "orders",
+        "source": {
+            "host": "10.0.0.1", "port": 3306, "user": "repl", "password": {"secret": "src"}, "tls": "preferred", "start": "snapshot",
+        },
+        "tables": [{"schema": "shop", "table": "orders"}],
+        "sink": {"host": "10.0.0.2", "port": 3306, "user": "apply", "password": "s3cret", "tls": "preferred", "on_conflict": "pause"},
+        "link": {"rate": "3 MB/s"},
+        "apply": {"group_transactions": 1000, "group_bytes": "8 MiB", "check": "key"},
+    });
+    assert_eq!(to_document(&spec), expected);
+    assert_eq!(parse_job(&toml::to_string(&expected).expect("is TOML")), Ok(spec));
+}
+
+#[test]
+fn value_that_overrides_an_implied_default_is_kept() {
+    let text = SMALL.replace("\"s3cret\"", "''\nloop = 'guard'") + "[apply]\ncheck = 'key'";
+    let spec = parse_job(&text).expect("is valid");
+    assert_eq!(spec.apply.check, RowCheck::Key);
+    assert_eq!(serde_json::from_value::<JobSpec>(to_document(&spec)).expect("reads"), spec);
+    assert_eq!(parse_job(&JobFile::new(&spec).render().0), Ok(spec));
+}
+
+#[test]
+fn job_file_cannot_set_what_commands_set() {
+    let kafka = "name = 'a'\nsource = { host = 'h', user = 'u' }\nsink = { kind = 'kafka', brokers = ['k:1'] }\n";
+    for text in [
+        format!("resyncs = {{ '*' = 1 }}{SMALL}"),
+        format!("imported = {{}}{SMALL}"),
+        format!("former_selections = []{SMALL}"),
+        SMALL.replace("[sink]", "[sink]\nchosen = { name = 'a', is_moving = true }"),
+        kafka.replace("kind", "is_stdout = true, kind"),
+    ] {
+        let found = faults(&text);
+        assert!(found.len() == 1 && found[0].starts_with("PEER1102"), "{found:?}");
+    }
+}
+
+#[test]
+fn spec_keeps_the_masks_of_former_selections() {
+    let masked = parse_job(&format!("{SMALL}mask = {{ email = 'null' }}")).expect("is valid");
+    let unmasked = parse_job(SMALL).expect("is valid");
+    let spec = unmasked.with_scope(&masked.scope().step_towards(&unmasked.scope(), &Default::default()));
+    assert!(spec.scope().has_masks());
+    assert_eq!(
+        serde_json::from_value::<JobSpec>(serde_json::json!(spec)).expect("reads"),
+        spec
+    );
 }
 
 #[test]

@@ -1,14 +1,30 @@
-//! The validated, fully typed specification of a job.
+//! The specification of a job, which is also the definition of the job file.
 //!
-//! Built from job.toml by `config::job`, which rejects unknown fields and unsupported options. It is stored as canonical JSON in
-//! the job table, and sent to the source in `Subscribe`.
+//! A field is a key: its name, type, default, bounds and description. Parsing, printing, `peer set`, the JSON Schema and the
+//! reference are derived from it, so the doc comment of a field is written for users. `job::schema` lists the `x-` keywords. A key
+//! also needs an entry in `job::update_plan`.
+//!
+//! A field with `#[schemars(skip)]` is set by a command, and a job file cannot contain it. The submodules convert the few keys that
+//! do not correspond to one field.
+
+mod placement;
+mod scope_keys;
+mod servers;
+mod start;
 
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
+pub use self::placement::{AFFINITY_OPERATORS, Affinity, ChosenPeer, Constraint, OPERATORS, Preferences, Spread, SpreadTarget};
+use self::scope_keys::ScopeKeys;
+pub use self::servers::source_endpoint;
+use self::servers::{SinkTable, SourceTable, TargetServer};
+pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};
 use crate::diagnostic::error_code::ErrorCode;
@@ -16,50 +32,75 @@ use crate::diagnostic::fault::Fault;
 use crate::ids::JobName;
 use crate::job::database::DatabaseSpec;
 use crate::job::kafka::sink::KafkaSink;
-use crate::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
+use crate::job::policy::{Policy, ReschedulePolicy, RescheduleTable, RestartPolicy};
 use crate::scope::job_scope::JobScope;
 use crate::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::scope::selection::Selection;
 use crate::serialization::choice::choice;
-use crate::serialization::default_value::is_default;
-use crate::stream::binlog_position::BinlogPosition;
+use crate::serialization::quantity::{KIB, MIB, Rate, SECOND, Size, TIB, Time};
+use crate::serialization::text_format::TextFormat;
+use crate::serialization::via::Via;
 use crate::stream::schema_change::DdlKind;
-use crate::stream::transaction_set::TransactionSet;
-use crate::verify::continuous::ContinuousSpec;
+use crate::verify::continuous::{ContinuousSpec, VerifyKeys};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A peer replication job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(title = "peer job file")]
 pub struct JobSpec {
+    /// The name of the job: 1 to 64 letters, digits, `_` and `-`, beginning with a letter or digit. A file with a different name
+    /// is a different job.
+    #[schemars(with = "String", example = &"orders", extend("x-format" = TextFormat::JobName))]
     pub name: JobName,
-    /// Glob patterns for the datacenters in which both tasks may run; empty means any.
+    /// The datacenters in which both tasks may run. `*` and `?` are wildcards.
+    #[schemars(extend("examples" = [["shanghai", "bei*"]]))]
+    #[schemars(extend("x-format" = TextFormat::DatacenterGlob))]
+    #[schemars(extend("x-default" = "all"))]
+    #[schemars(extend("x-see" = "placement.md"))]
+    #[serde(default)]
     pub datacenters: Vec<String>,
-    /// Placement constraints that apply to both tasks.
+    /// Conditions that a peer must meet to run the job's tasks.
+    #[serde(default, rename = "constraint")]
     pub constraints: Vec<Constraint>,
+    #[serde(flatten)]
+    pub preferences: Preferences,
+    /// The server that the job reads.
+    #[serde(with = "Via::<SourceTable>")]
     pub source: SourceSpec,
-    pub sink: SinkTaskSpec,
     /// Tables that the job lists by exact name and replicates unchanged. Empty if `selection` has rules, or if the job replicates
     /// all tables.
+    #[schemars(skip)]
+    #[serde(flatten, with = "Via::<ScopeKeys>")]
     pub tables: Vec<TableName>,
-    pub link: LinkSpec,
-    pub apply: ApplySpec,
-    #[serde(default, skip_serializing_if = "Preferences::is_empty")]
-    pub preferences: Preferences,
-    /// Policy for retrying failures on the same peer.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub restart: RestartPolicy,
-    /// Policy for moving the job to other peers after failures.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub reschedule: ReschedulePolicy,
-    /// Rules that select tables and transform them. Omitted from the stored JSON if the job only lists exact table names.
-    #[serde(default, skip_serializing_if = "Selection::is_empty")]
+    /// Rules that select tables and transform them. There are none if the job only lists exact table names.
+    #[serde(flatten, with = "Via::<ScopeKeys>")]
     pub selection: Selection,
-    /// For each `schema.table`, the job version that last requested its resync. Set by `peer resync`, never by a job file.
+    /// The server or Kafka cluster that the job writes to.
+    #[serde(with = "Via::<SinkTable>")]
+    pub sink: SinkTaskSpec,
+    /// The connection between the two tasks.
+    #[serde(default)]
+    pub link: LinkSpec,
+    /// How the sink task writes to the target.
+    #[serde(default)]
+    pub apply: ApplySpec,
+    /// How a failed task is retried on the same peer.
+    #[serde(default)]
+    pub restart: RestartPolicy,
+    /// How often a failing task may move to another peer.
+    #[schemars(with = "RescheduleTable")]
+    #[serde(default)]
+    pub reschedule: ReschedulePolicy,
+    /// Continuous verification. `"continuous"` enables it with the default settings.
+    #[schemars(example = &"continuous", extend("x-see" = "../guides/verification.md"))]
+    #[serde(default, with = "Via::<VerifyKeys>")]
+    pub verify: Option<ContinuousSpec>,
+    /// For each `schema.table`, the job version that last requested its resync. Set by `peer resync`.
+    #[schemars(skip)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resyncs: BTreeMap<String, u64>,
-    /// Settings of continuous verification; `None` if the job is verified only on request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verify: Option<ContinuousSpec>,
     /// The Nomad job that this one was converted from, without its passwords, for `nomad job inspect`. The reverse job of a
     /// two-way file has only that job's ID.
+    #[schemars(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported: Option<serde_json::Value>,
 }
@@ -174,22 +215,35 @@ impl Task {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// `[source]` of a job file. Serialize it only as part of a [`JobSpec`], which adds the keys of the servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SourceSpec {
     /// Address and credentials of the source: `host`, or the first entry of `hosts`.
+    #[serde(skip)]
     pub endpoint: DatabaseSpec,
     /// Host and port of the remaining entries of `hosts`, which use the same credentials.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip)]
     pub standbys: Vec<(String, u16)>,
+    /// Where the job starts. `snapshot` copies the tables and then follows the binary log, `snapshot-only` copies them and ends,
+    /// and `now` follows the binary log without a copy. An inline table such as `{ gtid = "…" }` follows the binary log from that
+    /// position, also without a copy.
+    #[schemars(example = &"now", extend("x-explicit" = true, "x-see" = "../guides/tables.md"))]
+    #[serde(default)]
     pub start: StartPoint,
-    pub constraints: Vec<Constraint>,
-    #[serde(default, skip_serializing_if = "Preferences::is_empty")]
-    pub preferences: Preferences,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub snapshot: CopySpec,
-    /// Maximum size of the relay log on the source task's peer, in bytes; `None` if the job has no relay log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The maximum size of a relay log on the peer of the source task. The job continues from the relay log if the source has
+    /// purged its binary log.
+    #[schemars(example = &"10 GiB", extend("x-see" = "../guides/source-failover.md"))]
+    // At the maximum, the relay log has about 16,000 files.
+    #[serde(default, rename = "relay", with = "Size::<MIB, TIB>")]
     pub relay_bytes: Option<u64>,
+    /// How the copy reads tables.
+    #[serde(default)]
+    pub snapshot: CopySpec,
+    /// Conditions that a peer must meet to run the source task.
+    #[serde(default, rename = "constraint")]
+    pub constraints: Vec<Constraint>,
+    #[serde(flatten)]
+    pub preferences: Preferences,
 }
 
 impl SourceSpec {
@@ -205,32 +259,28 @@ impl SourceSpec {
     }
 }
 
-/// `[source.snapshot]` of a job file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How the copy reads tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "snapshot", title = "`[source.snapshot]`")]
+#[serde(default)]
 pub struct CopySpec {
-    /// Number of tables that are copied concurrently.
+    /// The number of tables that are read concurrently. Each table takes up to 12 MiB of memory.
+    #[schemars(range(min = 1, max = 16), example = 4)]
+    // With two, the source's disks stay busy while one table waits for the stream (a guess).
+    #[default = 2]
     pub parallel: u64,
-    /// Rows per chunk; 0 sizes each chunk so that the source reads it in about 200 ms.
+    /// The number of rows in a chunk. With 0, a chunk has as many rows as the source reads in about 200 ms.
+    #[schemars(range(max = 1_000_000), example = 10000)]
     pub chunk_rows: u64,
-    /// The copy is throttled while the source's `Threads_running` exceeds this limit.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// While `Threads_running` on the source exceeds this value, the copy reads only one chunk per second from each table. 0
+    /// disables the throttle.
+    #[schemars(with = "u64", range(max = 100_000), example = 64)]
     pub max_threads_running: ThreadLimit,
-}
-
-impl Default for CopySpec {
-    /// Copies two tables at a time, so that the source's disks stay busy while one table waits for the stream (a guess).
-    fn default() -> Self {
-        Self {
-            parallel: 2,
-            chunk_rows: 0,
-            max_threads_running: ThreadLimit::default(),
-        }
-    }
 }
 
 choice! {
     /// `existing_table` of a job file: how to handle a target table that already has rows when its copy starts.
-    ExistingTable {
+    pub enum ExistingTable {
         /// The table must be empty, or the job fails.
         #[default]
         Empty = "empty",
@@ -244,12 +294,10 @@ choice! {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SinkTaskSpec {
-    #[serde(flatten)]
     pub kind: SinkSpec,
     pub constraints: Vec<Constraint>,
-    #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
 }
 
@@ -268,13 +316,10 @@ impl std::ops::DerefMut for SinkTaskSpec {
     }
 }
 
-/// Stored specs are compared as JSON, so field names and defaults must not change. A MySQL sink has no `kind` field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a job has one, and most jobs have the larger variant")]
 pub enum SinkSpec {
     Kafka(Box<KafkaSink>),
-    #[serde(untagged)]
     Mysql(MysqlSink),
 }
 
@@ -343,30 +388,53 @@ impl SinkSpec {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// `[sink]` of a job that writes to MySQL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MysqlSink {
+    #[serde(flatten, with = "Via::<TargetServer>")]
     pub endpoint: DatabaseSpec,
-    /// Schema of peer's own tables on the target.
+    /// The schema on the target in which peer stores the job's progress. A system schema is not allowed.
+    #[schemars(example = &"peer_orders", extend("x-format" = TextFormat::Identifier))]
+    #[serde(default = "default_meta_schema")]
     pub meta_schema: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub on_ddl: DdlPolicy,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// What happens when a change conflicts with a row on the target. `pause` pauses the job, `source-wins` overwrites the
+    /// target's row, and `target-wins` skips the change. `newest` keeps the newer row, and requires `reverse_job`.
+    #[schemars(extend("x-explicit" = true, "x-see" = "../guides/conflicts.md"))]
+    #[serde(default)]
     pub on_conflict: OnConflict,
-    /// Whether triggers on the job's target tables are dropped. Otherwise they cause an error.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub drop_triggers: bool,
-    /// How to handle target tables that already have rows before the copy.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// What happens to a target table that has rows when its copy begins. `empty` refuses the table, `truncate` deletes its rows,
+    /// `drop` recreates it, `sync` sends only the rows that differ, and `merge` is like `sync` but keeps the rows that the source
+    /// lacks.
+    #[schemars(extend("x-see" = "../guides/tables.md"))]
+    #[serde(default)]
     pub existing_table: ExistingTable,
-    /// `loop = "guard"`: changes that have already passed through this server are skipped (docs/algorithms/two-way.md).
-    #[serde(rename = "loop_guard", default, skip_serializing_if = "std::ops::Not::not")]
+    /// How schema changes are handled: either one action for all kinds of change, or an inline table with an action for each
+    /// kind.
+    #[schemars(extend("examples" = [{ "drop-table": "pause" }]))]
+    #[schemars(extend("x-format" = TextFormat::RenameAction))]
+    #[schemars(extend("x-see" = "../guides/schema-changes.md"))]
+    #[serde(default)]
+    pub on_ddl: DdlPolicy,
+    /// Drops triggers on the target's replicated tables instead of refusing those tables. The definitions are saved in
+    /// `dropped_trigger` in the meta schema.
+    #[serde(default)]
+    pub drop_triggers: bool,
+    /// With `guard`, a change never returns to a server that already has it. Every job of a two-way pair or a ring needs `guard`.
+    #[schemars(extend("x-see" = "../guides/two-way.md"))]
+    #[serde(default, rename = "loop", with = "Via::<LoopPolicy>")]
     pub has_loop_guard: bool,
-    /// The job in the opposite direction, which must resolve conflicts in the same way; `None` if this job is not part of a pair.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The job in the opposite direction. Two jobs that name each other resolve conflicts identically. Requires `loop = "guard"`.
+    /// Cannot be combined with `where`, `columns`, skipped `dml` kinds or `check = "key"`.
+    #[schemars(with = "Option<String>", length(min = 1), example = &"to-shanghai", extend("x-see" = "../guides/two-way.md"))]
     pub reverse_job: Option<JobName>,
-    /// The column that `on_conflict = "newest"` uses to decide which row is newer; `None` if commit times alone decide.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The numeric or temporal column that `on_conflict = "newest"` compares. Without this column, the later commit wins.
+    /// Requires `reverse_job`.
+    #[schemars(length(min = 1), example = &"updated_at")]
     pub newest_column: Option<String>,
+}
+
+fn default_meta_schema() -> String {
+    META_SCHEMA_DEFAULT.to_owned()
 }
 
 impl MysqlSink {
@@ -375,115 +443,51 @@ impl MysqlSink {
     }
 }
 
-/// `start` of a job file. Never rename or remove a variant, because stored jobs contain the names.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StartPoint {
-    /// Copies the existing rows, then streams changes.
-    Snapshot,
-    /// Copies the existing rows, then stops.
-    SnapshotOnly,
-    /// Streams changes from the source's current position, without a copy.
-    Now,
-    /// These transactions are already on the target; streaming starts after them.
-    Gtid(TransactionSet),
-    /// Everything before this position is already on the target.
-    File(BinlogPosition),
-    /// Everything that was committed before this time, in seconds since 1970, is already on the target.
-    Time(u64),
-}
-
-impl StartPoint {
-    /// Whether the job names its position, which may lie in the past.
-    pub fn is_explicit(&self) -> bool {
-        matches!(self, Self::Gtid(_) | Self::File(_) | Self::Time(_))
+choice! {
+    enum LoopPolicy {
+        #[default]
+        Refuse = "refuse",
+        Guard = "guard",
     }
 }
 
-/// A constraint as written in the job file. `peer_cluster::placement::constraint` compiles and evaluates it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Constraint {
-    /// Left operand: a variable such as `${node.datacenter}`, or a literal if it does not start with `${`.
-    pub attribute: String,
-    /// Operator as written, default `=`.
-    pub operator: String,
-    /// Right operand.
-    pub value: String,
-}
-
-/// Placement preferences, which rank the peers that are eligible to run a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Preferences {
-    /// Rules that favor or penalize matching peers.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub affinities: Vec<Affinity>,
-    /// Rules that distribute tasks across the values of an attribute.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub spreads: Vec<Spread>,
-    /// The peer chosen with `peer move`, if any. Job files cannot set it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub chosen: Option<ChosenPeer>,
-}
-
-/// The peer that an operator chose for a task. This peer ranks first as long as it is eligible and the task has not failed on it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChosenPeer {
-    pub name: String,
-    /// Whether the task is still being moved to this peer. If so, any other peer that is running the task must give it up.
-    pub is_moving: bool,
-}
-
-impl Preferences {
-    pub fn is_empty(&self) -> bool {
-        self.affinities.is_empty() && self.spreads.is_empty() && self.chosen.is_none()
+impl From<bool> for LoopPolicy {
+    fn from(has_guard: bool) -> Self {
+        if has_guard { Self::Guard } else { Self::Refuse }
     }
 }
 
-/// A weighted preference for or against the peers that satisfy a condition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Affinity {
-    #[serde(flatten)]
-    pub test: Constraint,
-    /// From -100 (avoid matching peers) to 100 (prefer them); never 0.
-    pub weight: i32,
+impl From<LoopPolicy> for bool {
+    fn from(policy: LoopPolicy) -> Self {
+        policy == LoopPolicy::Guard
+    }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spread {
-    /// The attribute across whose values tasks are spread, such as `${meta.rack}`.
-    pub attribute: String,
-    /// Weight relative to other spreads, from 1 to 100.
-    pub weight: u32,
-    /// Desired share of tasks for each attribute value; empty means an even spread.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub targets: Vec<SpreadTarget>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SpreadTarget {
-    pub value: String,
-    /// Percentage of the tasks that should run on peers with this value, from 0 to 100.
-    pub percent: u32,
-}
-
-/// `[link]` of a job file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The connection between the source task and the sink task.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "link", title = "`[link]`")]
+#[serde(default)]
 pub struct LinkSpec {
+    /// The compression of batches. `zstd` sends fewer bytes and uses more CPU time.
     pub compression: Compression,
-    /// Bytes per second after compression; 0: unlimited.
+    /// The job's bandwidth limit, measured after compression.
+    #[schemars(example = &"20 MB/s")]
+    #[serde(rename = "rate", with = "Rate::<0, { u64::MAX }>")]
     pub rate_bytes: u64,
-    /// Target size of a batch, in bytes of row data.
+    /// The target size of a batch.
+    #[schemars(example = &"1 MiB")]
+    // A batch must fit a data frame (16 MiB) with room for its headers.
+    #[serde(with = "Size::<KIB, { 8 * MIB }>")]
+    #[default(256 * KIB)]
     pub batch_bytes: u64,
-    /// Maximum time to wait for a batch to fill.
+    /// The longest wait for a batch to fill. An idle link sends immediately.
+    #[schemars(example = &"20 ms")]
+    #[serde(rename = "batch_delay", with = "Time::<0, { 10 * SECOND }>")]
     pub batch_delay_ms: u64,
 }
 
-impl LinkSpec {
-    pub const BATCH_BYTES: u64 = 256 << 10;
-}
-
 choice! {
-    Compression {
+    pub enum Compression {
         /// Compresses as an LZ4 block, if that saves at least one eighth of the size.
         #[default]
         Lz4 = "lz4",
@@ -493,29 +497,32 @@ choice! {
     }
 }
 
-/// `[apply]` of a job file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How the sink task writes to the target.
+#[derive(Clone, Debug, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "apply", title = "`[apply]`")]
+#[serde(default)]
 pub struct ApplySpec {
-    /// Maximum number of source transactions that a lagging job combines into one target transaction.
+    /// The maximum number of source transactions in one target transaction.
+    #[schemars(range(min = 1, max = 100_000), example = 500, extend("x-implied" = "`1000`; for Kafka `100000`"))]
+    #[default = 1000]
     pub group_transactions: u64,
-    /// Maximum total size of the source transactions in one target transaction, in bytes.
+    /// The maximum total size of the source transactions in one target transaction.
+    #[schemars(example = &"16 MiB", extend("x-implied" = "`\"8 MiB\"`; for Kafka `\"64 MiB\"`"))]
+    #[serde(with = "Size::<{ 64 * KIB }, { 256 * MIB }>")]
+    #[default(8 * MIB)]
     pub group_bytes: u64,
-    /// Which columns of the existing target row are compared. Omitted from the stored JSON if only the key is compared.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// How conflicts are detected. `key` only requires the row to exist; `image` also compares every column with the source's
+    /// before image, and requires a MySQL target.
+    #[schemars(extend("x-implied" = "`\"key\"`; with `loop = \"guard\"`, `\"image\"`", "x-see" = "../guides/conflicts.md"))]
     pub check: RowCheck,
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The maximum number of concurrent transactions on a MySQL target. The job opens one connection for each, and shares a few
+    /// more with other jobs.
+    #[schemars(with = "u64", range(min = 1, max = 64), example = 8)]
     pub connections: ConnectionLimit,
-    /// The job uses fewer connections while other clients have more than this many running threads on the target.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// While other clients have more than this number of running threads on a MySQL target, the job uses only one connection. 0
+    /// disables the throttle.
+    #[schemars(with = "u64", range(max = 100_000), example = 64)]
     pub max_threads_running: ThreadLimit,
-}
-
-impl ApplySpec {
-    /// Returns the default `group_transactions` and `group_bytes`. The defaults for Kafka are larger, because a Kafka commit
-    /// takes as long as writing a thousand small transactions, and a large Kafka transaction holds no locks.
-    pub fn default_group(is_kafka: bool) -> (u64, u64) {
-        if is_kafka { (100_000, 64 << 20) } else { (1000, 8 << 20) }
-    }
 }
 
 /// The maximum number of transactions that run on the target at once.
@@ -541,31 +548,5 @@ impl Default for ThreadLimit {
 impl ThreadLimit {
     pub fn is_exceeded_by(self, threads: u64) -> bool {
         self.0 > 0 && threads > self.0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A stored MySQL sink, with and without the optional fields.
-    const STORED: [&str; 2] = [
-        r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"text":""},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[]}"#,
-        r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true,"constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]}}"#,
-    ];
-
-    #[test]
-    fn stored_sink_is_read_in_any_key_order() {
-        let reordered = r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]},"on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true}"#;
-        let parse = |text| serde_json::from_str::<SinkTaskSpec>(text).expect("a valid sink");
-        assert_eq!(parse(reordered), parse(STORED[1]));
-    }
-
-    #[test]
-    fn stored_sink_round_trips_exactly() {
-        for text in STORED {
-            let sink: SinkTaskSpec = serde_json::from_str(text).expect("reads");
-            assert_eq!(serde_json::to_string(&sink).expect("writes"), text);
-        }
     }
 }

@@ -124,7 +124,7 @@ fn invalid_rule_is_reported_with_location() {
         ),
         (
             "[[constraint]]\nattribute = \"${meta.x}\"\nregexp = \"a\"\nversion = \"1\"",
-            "PEER1104 `constraint[1].regexp` at line 14, column 1 | `regexp` together with `version`",
+            "PEER1104 `constraint[1].version` at line 15, column 1 | `version` together with `regexp`",
         ),
         (
             "[[constraint]]\nattribute = \"${meta.x}\"\nregexp = \"a\"\nvalue = \"1\"",
