@@ -263,7 +263,6 @@ async fn handle_request(
             Response::Examined(Json::new(report))
         }
         Request::PlanTables(spec) => Response::TablesPlanned(Json::new(prerequisites::plan_tables(&spec).await)),
-        Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
         Request::Check(question) => {
             Response::Checked(Json::new(check_request::handle_check(own.me(), question.into_inner()).await))
         }

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use peer_cluster::access::RevocationList;
 use peer_replication::ids::NodeId;
 use peer_replication::link::Congestion;
+use peer_replication::wire::WIRE_VERSION;
 
 use crate::transport::key::ClusterKey;
-use crate::transport::message;
 
 /// Default of `limits.memory`.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -22,7 +22,7 @@ pub struct EndpointConfig {
     pub key: ClusterKey,
     /// The cluster's name. Peers with a different cluster name are refused.
     pub cluster_name: String,
-    /// The wire version to use. It differs from [`message::WIRE_VERSION`] only in tests.
+    /// The wire version to use. It differs from [`WIRE_VERSION`] only in tests.
     pub wire_version: u32,
     /// Initial congestion control of a connection, used until `Stream::set_congestion` selects the algorithm configured for the
     /// link.
@@ -45,7 +45,7 @@ impl EndpointConfig {
             node_id,
             key,
             cluster_name,
-            wire_version: message::WIRE_VERSION,
+            wire_version: WIRE_VERSION,
             congestion: Congestion::default(),
             link_rate: 0,
             memory_bytes: MEMORY_BYTES,

@@ -4,6 +4,8 @@
 //! own frame kind, so that an unexpected message can be identified. Every enum here is append-only, because a variant's position
 //! is its number on the wire. Structs change only with [`WIRE_VERSION`]; types that must evolve freely are
 //! sent as [`Json`]. Batches of changes are in `peer_replication::wire::batch`.
+//!
+//! [`WIRE_VERSION`]: peer_replication::wire::WIRE_VERSION
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -23,10 +25,6 @@ use peer_replication::stream::{Progress, Resumption};
 use peer_replication::verify::{RowsRequest, RowsResponse, VerifyReport, VerifyRequest};
 use peer_replication::wire::{DATA, Frame, Json, WireError, body_bytes_max, codec};
 use peer_schema::table::TableSchema;
-
-/// Version of everything on the wire except `Hello` and `HelloResponse`, which never change so that peers can detect a version
-/// mismatch. Peers with a different version are rejected.
-pub const WIRE_VERSION: u32 = 5;
 
 /// A message type with its own frame kind. If the kind has the [`DATA`] bit set, the message may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {
@@ -83,7 +81,7 @@ messages! {
 /// First frame of every stream, from the side that opened it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Hello {
-    /// The sender's [`WIRE_VERSION`]. It is the first field, so that every version can read it.
+    /// The sender's `WIRE_VERSION`. It is the first field, so that every version can read it.
     pub wire_version: u32,
     pub cluster_name: String,
     /// The sender; must be the id in its certificate.
@@ -214,8 +212,6 @@ pub enum Request {
     },
     /// Lists the tables that a job selects on its source, as the receiving peer sees them. Read-only.
     PlanTables(Json<JobSpec>),
-    /// No longer sent. It keeps the numbers of the following variants.
-    Retired,
     /// Runs one part of `peer check` on the receiving peer. Read-only.
     Check(Json<CheckRequest>),
     /// Reads a job's state from its target, through the receiving peer. Read-only.
@@ -289,8 +285,6 @@ pub enum Response {
     },
     /// The job's tables, or the reason why they could not be determined.
     TablesPlanned(Json<TablesPlan>),
-    /// No longer sent. It keeps the numbers of the following variants.
-    Retired,
     Checked(Json<CheckReport>),
     TargetSeen(Json<TargetInspection>),
     RowsDigested(Json<RowsResponse>),

@@ -27,21 +27,21 @@ fn with_json(before: &str, json: &str, behind: &str) -> String {
 
 /// A job as it is stored and sent.
 const SPEC: &str = r#"{"name":"j","datacenters":[],"constraints":[],"source":{"endpoint":{"host":"s","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"start":"snapshot","constraints":[]},"sink":{"endpoint":{"host":"t","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","drop_triggers":true,"constraints":[]},"tables":[{"schema":"a","table":"b"}],"link":{"compression":"lz4","rate_bytes":0,"batch_bytes":262144,"batch_delay_ms":0},"apply":{"group_transactions":1000,"group_bytes":8388608}}"#;
-const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{}}"#;
+const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]},"scope":null,"acknowledged":null,"next_scope":null,"skips_backlog":false,"unfinished":"","skips":"","target_uuid":""}"#;
 const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
 const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;
 
-const RESUMPTION: &str = r#"{"executed":"","position":{"file":"b.1","offset":4},"acknowledged":null,"tables":{"len":0,"changed":{}},"copy":[],"catalog":{}}"#;
+const RESUMPTION: &str = r#"{"executed":"","position":{"file":"b.1","offset":4},"acknowledged":null,"tables":{"len":0,"changed":{}},"copy":[],"catalog":{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]}}"#;
 const TABLE: &str =
-    r#"{"name":{"schema":"s","table":"t"},"columns":[],"key":null,"has_secondary_unique":false,"create_sql":"","state":{}}"#;
+    r#"{"name":{"schema":"s","table":"t"},"columns":[],"key":null,"has_secondary_unique":false,"definition":"","state":{}}"#;
 const ROWS: &str = r#"{"keys":[[[1]]]}"#;
-const DIGESTS: &str = r#"{"contents":["c"],"executed":""}"#;
+const DIGESTS: &str = r#"{"ranges":[],"rows":[],"contents":["c"],"outline":null,"tables":[],"definitions":[],"summaries":[],"key_order":[],"executed":""}"#;
 const ORDER: &str = r#"{"tables":[],"one_of":1,"rows_per_s":0,"repair":"no"}"#;
 const PROPOSAL: &str = r#"{"ballot":[1,2],"value":null}"#;
 const ACCEPTOR: &str = r#"{"promised":[1,2],"accepted":[0,0],"value":{"voters":[],"queue":{"candidates":[],"last_token":0}}}"#;
 const HEALTH: &str =
-    r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"receivers":{}}"#;
-const SERVER_ANSWER: &str = r#"{"server_uuid":"u","address":["h",1],"is_writable":true,"is_offline":false,"executed":"","log_end":"","is_committed":null,"survey":{"objects":[],"active":[],"tables":[],"privileged":[],"connected":[],"unfenced":[],"protected":[],"is_group_member":false,"ignores_persisted":false,"plugins":{},"sees_all":false,"may_hold":false,"may_define":false,"may_create_accounts":false,"is_replica":false,"forgets_settings":false,"limited_flavor":null},"definition":null,"account":null,"counters":[],"has_writers":false}"#;
+    r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"has_receivers":false,"receivers":{}}"#;
+const SERVER_ANSWER: &str = r#"{"server_uuid":"u","address":["h",1],"is_writable":true,"is_offline":false,"executed":"","log_end":"","is_committed":null,"survey":{"schemas":[],"objects":[],"definers":{},"active":[],"tables":[],"privileged":[],"connected":[],"unfenced":[],"protected":[],"is_group_member":false,"ignores_persisted":false,"plugins":{},"sees_all":false,"may_hold":false,"may_define":false,"may_create_accounts":false,"is_replica":false,"forgets_settings":false,"limited_flavor":null},"definition":null,"account":null,"privileges":{"granted":[],"restricted":[]},"counters":[],"has_writers":false,"has_same_definition":false,"programs_digest":""}"#;
 
 fn json<T: serde::de::DeserializeOwned>(text: &str) -> Json<T> {
     Json::new(serde_json::from_str(text).expect(text))
@@ -111,7 +111,7 @@ golden! {
     durable_has_golden_bytes: SinkToSource::Durable { executed: "u:1".into(), seq: 9 } => "01010103753a3109";
     accepted_has_golden_bytes: SourceToSink::Accepted { source_uuid: Some("u".into()) } => "010100010175";
     heartbeat_has_golden_bytes: SourceToSink::Heartbeat { executed: "u:1".into(), source_now_us: 1, doubt: None } => "01010103753a310100";
-    failed_has_golden_bytes: SourceToSink::Failed { report: Json::new(report()), disposition: Disposition::Fatal } => with_json("010102", REPORT, "02");
+    failed_has_golden_bytes: SourceToSink::Failed { report: Json::new(report()), disposition: Disposition::Fatal } => with_json("010102", REPORT, "03");
     nothing_prepared_has_golden_bytes: SourceToSink::Prepared(Json::new(None)) => "010103046e756c6c";
     ping_has_golden_bytes: Request::Ping => "010100";
     status_request_has_golden_bytes: Request::Status { job: JobName("j".into()) } => "010101016a";
@@ -128,28 +128,28 @@ golden! {
     drained_has_golden_bytes: Response::Drained { is_changed: true } => "01010501";
     leaves_has_golden_bytes: Response::Leaves { is_changed: true } => "01010601";
     plan_tables_has_golden_bytes: Request::PlanTables(Json::new(spec())) => with_json("010106", SPEC, "");
-    tables_planned_has_golden_bytes: Response::TablesPlanned(Json::new(TablesPlan::default())) => with_json("010107", r#"{"tables":null,"faults":[]}"#, "");
-    inspect_target_has_golden_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010109016a";
-    target_seen_has_golden_bytes: Response::TargetSeen(Json::new(TargetInspection::default())) => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
-    check_has_golden_bytes: Request::Check(Json::new(CheckRequest::new(CheckPart::Reach, &spec()))) => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
-    checked_has_golden_bytes: Response::Checked(Json::new(CheckReport::default())) => with_json("010109", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"clock":null}"#, "");
-    share_access_has_golden_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010c027b7d027b7d";
-    access_shared_has_golden_bytes: Response::AccessShared { tokens: Json::new(TokenTable::default()), records: Json::new(Vec::new()) } => "01010d027b7d025b5d";
+    tables_planned_has_golden_bytes: Response::TablesPlanned(Json::new(TablesPlan::default())) => with_json("010107", r#"{"tables":null,"faults":[],"own":[]}"#, "");
+    inspect_target_has_golden_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010108016a";
+    target_seen_has_golden_bytes: Response::TargetSeen(Json::new(TargetInspection::default())) => with_json("010109", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
+    check_has_golden_bytes: Request::Check(Json::new(CheckRequest::new(CheckPart::Reach, &spec()))) => with_json("010107", &format!(r#"{{"part":"reach","spec":{SPEC},"source":null,"is_known":false,"writers":[],"rings":[],"guarded":[],"replica":null,"other_jobs":{{"on_server":0,"of_account":0}},"own":[]}}"#), "");
+    checked_has_golden_bytes: Response::Checked(Json::new(CheckReport::default())) => with_json("010108", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"certificate":null,"clock":null,"writers":[]}"#, "");
+    share_access_has_golden_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010b027b7d027b7d";
+    access_shared_has_golden_bytes: Response::AccessShared { tokens: Json::new(TokenTable::default()), records: Json::new(Vec::new()) } => "01010c027b7d025b5d";
     resume_has_golden_bytes: SinkToSource::Resume(json(RESUMPTION)) => with_json("010106", RESUMPTION, "");
-    digest_rows_has_golden_bytes: Request::DigestRows { job: JobName("j".into()), server: ("h".into(), 1), table: json(TABLE), rows: json(ROWS) } => with_json(&with_json("01010a016a016801", TABLE, ""), ROWS, "");
-    rows_digested_has_golden_bytes: Response::RowsDigested(json(DIGESTS)) => with_json("01010b", DIGESTS, "");
-    verify_has_golden_bytes: Request::Verify { job: JobName("j".into()), order: json(ORDER) } => with_json("01010b016a", ORDER, "");
-    verified_has_golden_bytes: Response::Verified(Json::new(None)) => "01010c046e756c6c";
-    share_revocations_has_golden_bytes: Request::ShareRevocations(json("{}")) => "01010d027b7d";
-    revocations_shared_has_golden_bytes: Response::RevocationsShared(json("{}")) => "01010e027b7d";
-    order_server_has_golden_bytes: Request::OrderServer { job: JobName("j".into()), is_source: true, server: Some(("h".into(), 1)), order: Json::new(ServerCommand::Inspect) } => with_json("01010e016a0101016801", r#""Inspect""#, "");
-    server_ordered_has_golden_bytes: Response::ServerOrdered(json(SERVER_ANSWER)) => with_json("01010f", SERVER_ANSWER, "");
-    vote_has_golden_bytes: Request::Vote { election: "e".into(), proposal: json(PROPOSAL) } => with_json("01010f0165", PROPOSAL, "");
-    voted_has_golden_bytes: Response::Voted { voter: NodeId("n".into()), acceptor: json(ACCEPTOR) } => with_json("010110016e", ACCEPTOR, "");
-    health_request_has_golden_bytes: Request::Health => "010110";
-    health_has_golden_bytes: Response::Health(json(HEALTH)) => with_json("010111", HEALTH, "");
-    call_back_has_golden_bytes: Request::CallBack { address: "a".into() } => "0101110161";
-    called_back_has_golden_bytes: Response::CalledBack { is_reached: true, address: "a".into() } => "010112010161";
+    digest_rows_has_golden_bytes: Request::DigestRows { job: JobName("j".into()), server: ("h".into(), 1), table: json(TABLE), rows: json(ROWS) } => with_json(&with_json("010109016a016801", TABLE, ""), ROWS, "");
+    rows_digested_has_golden_bytes: Response::RowsDigested(json(DIGESTS)) => with_json("01010a", DIGESTS, "");
+    verify_has_golden_bytes: Request::Verify { job: JobName("j".into()), order: json(ORDER) } => with_json("01010a016a", ORDER, "");
+    verified_has_golden_bytes: Response::Verified(Json::new(None)) => "01010b046e756c6c";
+    share_revocations_has_golden_bytes: Request::ShareRevocations(json("{}")) => "01010c027b7d";
+    revocations_shared_has_golden_bytes: Response::RevocationsShared(json("{}")) => "01010d027b7d";
+    order_server_has_golden_bytes: Request::OrderServer { job: JobName("j".into()), is_source: true, server: Some(("h".into(), 1)), order: Json::new(ServerCommand::Inspect) } => with_json("01010d016a0101016801", r#""Inspect""#, "");
+    server_ordered_has_golden_bytes: Response::ServerOrdered(json(SERVER_ANSWER)) => with_json("01010e", SERVER_ANSWER, "");
+    vote_has_golden_bytes: Request::Vote { election: "e".into(), proposal: json(PROPOSAL) } => with_json("01010e0165", PROPOSAL, "");
+    voted_has_golden_bytes: Response::Voted { voter: NodeId("n".into()), acceptor: json(ACCEPTOR) } => with_json("01010f016e", ACCEPTOR, "");
+    health_request_has_golden_bytes: Request::Health => "01010f";
+    health_has_golden_bytes: Response::Health(json(HEALTH)) => with_json("010110", HEALTH, "");
+    call_back_has_golden_bytes: Request::CallBack { address: "a".into() } => "0101100161";
+    called_back_has_golden_bytes: Response::CalledBack { is_reached: true, address: "a".into() } => "010111010161";
     gossip_has_golden_bytes: GossipPacket { bytes: vec![1, 2] } => "0101020102";
     root_has_golden_bytes: TableSync::Root { hash: "ab".into() } => "010100026162";
     hashes_have_golden_bytes: TableSync::Hashes { records: vec![(JobName("j".into()), "ab".into())] } => "01010101016a026162";

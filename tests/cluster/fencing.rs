@@ -62,7 +62,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let fixture = TargetFixture::new("meta_version").await;
     fixture.acquire("a").await.close().await;
     fixture
-        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 3', RENAME COLUMN owner_id TO holder")
+        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
         .await;
     let acquired = Target::acquire(&unshared(&fixture.sink), fixture.request("b"))
         .await
@@ -70,7 +70,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let inspected = Ownership::new(&fixture.sink).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
-            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 3")),
+            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
             "{refusal:?}"
         );
     }

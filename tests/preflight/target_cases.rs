@@ -207,7 +207,7 @@ fn tables(fixture: &CheckFixture) -> Vec<Case> {
 }
 
 /// What a job leaves of `a` with the rows below 10.
-const BELOW_TEN: &str = r#"{"name":{"schema":"{s}","table":"a"},"columns":[],"create_sql":"","has_secondary_unique":false,"map":{"to":{"schema":"{s}","table":"a"},"filter":"id < 10"}}"#;
+const BELOW_TEN: &str = r#"{"name":{"schema":"{s}","table":"a"},"columns":[],"definition":"","state":{},"has_secondary_unique":false,"map":{"to":{"schema":"{s}","table":"a"},"filter":"id < 10"}}"#;
 
 /// The tables of another job in a schema of peer's.
 fn other(name: &'static str, meta: &str, definition: &str) -> Case {

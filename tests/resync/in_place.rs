@@ -131,7 +131,7 @@ fn target_seeded_from_an_old_backup_gets_the_definition_and_the_difference() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.t VALUES (1, 'a'), (2, 'a'), (9, 'z')",
     ]);
-    // The backup may also contain the meta schema of an earlier version.
+    // The backup may also contain a meta schema.
     let meta = include_str!("../golden/v1/peer_meta.sql").replace("`peer_meta`", &cluster.schema.meta);
     cluster.on_target(&[&format!("CREATE SCHEMA IF NOT EXISTS {}", cluster.schema.meta)]);
     cluster.on_target(&meta.lines().collect::<Vec<_>>());

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::session::Session;
 
 /// The comment of the table `fence`, which identifies a meta schema and its version. Every version begins with `peer-meta v`.
-pub(crate) const FENCE_COMMENT: &str = "peer-meta version 2";
+pub(crate) const FENCE_COMMENT: &str = "peer-meta version 1";
 
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";

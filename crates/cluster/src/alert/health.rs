@@ -25,7 +25,6 @@ pub struct PeerHealth {
     /// Whether the peer is failing to write job table changes to its disk.
     pub is_table_stale: bool,
     /// Whether the peer's cluster.toml defines a receiver. `receivers` stays empty until the job table is first synchronized.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_receivers: bool,
     pub receivers: BTreeMap<String, ReceiverHealth>,
 }

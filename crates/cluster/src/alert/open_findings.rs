@@ -17,7 +17,6 @@ const TABLES_MAX: usize = 16;
 pub struct OpenFindings {
     version: u64,
     /// By `schema.table` on the source.
-    #[serde(default)]
     tables: BTreeMap<String, TableFinding>,
 }
 
@@ -29,7 +28,6 @@ struct TableFinding {
     /// `VerifyReport::resync_version`.
     resync_version: u64,
     /// A resync makes the rows equal, but leaves some differences of the definition, such as a constraint that the target has dropped.
-    #[serde(default)]
     needs_definition_check: bool,
 }
 

@@ -99,7 +99,6 @@ pub struct Cutover {
     pub target_executed: TransactionSet,
     pub uses_offline_mode: bool,
     /// The job keeps its position as a file and offset, even if the source has GTIDs by now.
-    #[serde(default)]
     pub has_file_position: bool,
     pub phase: CutoverPhase,
     /// Incremented on each write of this register, to order the writes within a phase.
@@ -118,16 +117,12 @@ pub struct Cutover {
     /// The objects that must be created on the target.
     pub missing: Vec<ServerObject>,
     /// The objects that the target already has, and that must be compared with the source's.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub existing: Vec<ServerObject>,
     /// The digest of the source's stored programs when the cut-over was checked; empty unless objects are migrated.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source_digest: String,
     /// Like `source_digest`, for the target once the missing objects are created.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target_digest: String,
     /// The definers that the objects in `missing` may have, as `user@host`. Their privileges have been compared.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub definers: Vec<String>,
     /// The events that are to run on the target instead of the source.
     pub events: Vec<ServerObject>,

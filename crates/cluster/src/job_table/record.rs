@@ -249,7 +249,6 @@ pub struct FirstCommit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastProgress {
     /// The epoch of the sink that ended.
-    #[serde(default)]
     pub epoch: Epoch,
     /// When the sink ended, by its peer's wall clock, in milliseconds since 1970.
     pub at_ms: u64,

@@ -46,7 +46,6 @@ struct ProgressValue {
     epoch: Epoch,
     updated_at_ms: u64,
     gtid_set: Position,
-    #[serde(default)]
     fingerprint: Fingerprint,
     source_uuid: String,
     position: BinlogPosition,
@@ -61,7 +60,6 @@ struct TablesValue {
     tables: Vec<TableName>,
     copied: Vec<TableName>,
     scope: Option<Box<JobScope>>,
-    #[serde(default)]
     catalog: Catalog,
 }
 

@@ -59,7 +59,6 @@ pub struct Ring {
     /// not enough to decide.
     is_certain: bool,
     /// The table to which the rows return; `None` if it is the original table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     other_name: Option<String>,
     /// How many of the other jobs are known to have a loop guard.
     guards: usize,

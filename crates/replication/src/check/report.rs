@@ -55,27 +55,20 @@ pub struct CheckRequest {
     pub part: CheckPart,
     pub spec: JobSpec,
     /// The facts from the source. Set only for `CheckPart::Target`, and only if the source could be inspected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceFacts>,
     /// Whether the job is already in the job table, in which case existing data on the target belongs to it.
     pub is_known: bool,
     /// Other jobs in the cluster that write to the same tables. Set only for `CheckPart::Target`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writers: Vec<OverlappingTable>,
     /// The rings that the job would form with other jobs in the cluster. Set only for `CheckPart::Target`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rings: Vec<Ring>,
     /// Names of the jobs of the cluster that have a loop guard.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guarded: Vec<String>,
     /// The replica server ids with which the job would read the binlog. Set only for `CheckPart::Source`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaIds>,
     /// The cluster's other jobs on the server that is being checked.
-    #[serde(default, skip_serializing_if = "OtherJobs::is_none")]
     pub other_jobs: OtherJobs,
     /// The job's tables; only with `CheckPart::Writers`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<JobTableInfo>,
     /// The jobs that the findings may name.
     #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
@@ -88,12 +81,6 @@ pub struct OtherJobs {
     pub on_server: u64,
     /// The number of those that log in with the same account.
     pub of_account: u64,
-}
-
-impl OtherJobs {
-    fn is_none(&self) -> bool {
-        self.on_server == 0
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,12 +101,10 @@ pub struct CheckReport {
     /// The facts from the source that the checks of the target need.
     pub source: Option<SourceFacts>,
     /// SHA-256 of the server's certificate. Set only for `CheckPart::Certificate`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// The clock offset of the inspected database.
     pub clock: Option<ClockReading>,
     /// Other jobs that write to the same tables, according to the target. Set only for `CheckPart::Writers`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writers: Vec<OverlappingTable>,
 }
 
@@ -186,11 +171,9 @@ pub struct SourceFacts {
     /// Number of the job's tables that are omitted from `tables`, because they were unreadable or too numerous.
     pub left_out: usize,
     /// Jobs that write into these tables on the source.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream: Vec<Upstream>,
     /// A table that is replicated correctly only if the target's storage engine executes foreign key cascades
     /// (`peer_schema::row::cascade`); `None` if the job has no such table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deep_cascade: Option<TableName>,
 }
 

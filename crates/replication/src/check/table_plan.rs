@@ -19,7 +19,6 @@ pub struct TablesPlan {
     /// Why the tables could not be determined, or why the job would be rejected.
     pub faults: Vec<Fault>,
     /// The same tables in the same order, in the form needed to check whether they overlap with the tables of other jobs.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own: Vec<JobTableInfo>,
 }
 

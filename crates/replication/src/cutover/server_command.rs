@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::cutover::privileges::AccountPrivileges;
 use crate::ids::{JobId, JobInstanceId};
-use crate::serialization::default_value::is_default;
 use crate::stream::transaction_set::TransactionSet;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,15 +160,12 @@ pub struct ServerReply {
     /// The result of a `ShowAccount` command; otherwise `None`.
     pub account: Option<Box<AccountDefinition>>,
     /// The result of a `ShowPrivileges` command; otherwise empty.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub privileges: AccountPrivileges,
     pub counters: Vec<(TableName, u64)>,
     pub has_writers: bool,
     /// The result of a `Create` or `Compare` command.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub has_same_definition: bool,
     /// The result of a `DigestPrograms` command; otherwise empty.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub programs_digest: String,
 }
 
@@ -177,12 +173,10 @@ pub struct ServerReply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerSurvey {
     /// All schemas of applications that the job's account can see.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<String>,
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
     /// The stored programs in the schemas, by definer.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub definers: BTreeMap<String, Vec<ServerObject>>,
     /// The enabled events, and the accounts that use the schemas.
     pub active: Vec<ServerObject>,
@@ -300,7 +294,6 @@ pub struct AccountDefinition {
     pub connections_max: u32,
     pub grants: Vec<SchemaGrant>,
     /// The roles that are granted to the account, each with whether it is active at login.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<String, bool>,
 }
 

@@ -15,17 +15,13 @@ const ENTRIES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     /// Default collations of the source schemas that the job's rules can match.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     collations: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ghosts: Vec<GhostTable>,
     /// Tables whose `CREATE TABLE` was skipped. They may already exist on the source, so a later `CREATE TABLE IF NOT EXISTS`
     /// may have had no effect.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<TableName>,
     /// The source and target names of tables that stayed on the target because the job skipped their `DROP` or `RENAME` together with
     /// its backlog.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     abandoned: Vec<(TableName, TableName)>,
 }
 

@@ -25,7 +25,6 @@ pub struct Progress {
     /// Transactions of the source that are in the target. Empty at seq 0.
     pub executed: Position,
     /// Identifies the server history that `executed` belongs to, so that a restored or reset source is detected.
-    #[serde(default)]
     pub fingerprint: Fingerprint,
     /// The server on which the job started, even if it now reads from another server. Empty at seq 0.
     pub source_uuid: String,
@@ -35,32 +34,24 @@ pub struct Progress {
     pub copy: Vec<CopyRow>,
     /// The tables as they are defined at this position; `SchemaId` n is element n.
     pub tables: Vec<TableSchema>,
-    #[serde(default)]
     pub catalog: Catalog,
     /// The scope with which the tables were created and copied. `None` before the first commit. Also `None` when a sink sends
     /// progress to its source, because the source already has the scope in its job spec.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Box<JobScope>>,
     /// `TxnPart::acknowledged` of the last transaction.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledged: Option<TransactionSet>,
     /// The scope that the job now requests. Set only when a sink sends progress to its source; `None` if the scope is unchanged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_scope: Option<Box<JobScope>>,
     /// Whether the job has failed in the backlog of a resynchronization, and needs a new position. Set only when a sink sends progress
     /// to its source.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_backlog: bool,
     /// Transactions that the target has committed only in part. The source must send them again with the same changes, so the
     /// scope cannot change until they are complete.
-    #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub unfinished: TransactionSet,
     /// Transactions that an operator skipped; the source does not read their rows. Set only when a sink sends progress to its
     /// source.
-    #[serde(default, skip_serializing_if = "TransactionSet::is_empty")]
     pub skips: TransactionSet,
     /// `server_uuid` of the target. Set only when a sink sends progress to its source.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target_uuid: String,
 }
 
@@ -155,7 +146,6 @@ pub enum ExistingRowsAction {
     /// The table or its staging table is created from the source's definition before its first chunk.
     Dropped,
     /// The old rows are compared with the source's, and only differences are written (docs/algorithms/resync.md).
-    #[serde(alias = "merged")]
     Compared,
     /// Consumers have already received the rows, and a chunk cannot retract them. The source therefore sends every change,
     /// including changes to rows that have not been recopied yet.

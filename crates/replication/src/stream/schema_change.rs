@@ -37,25 +37,18 @@ pub struct Ddl {
     #[serde(skip)]
     pub executed_text: Option<Vec<u8>>,
     /// The default collation, at this position in the log, of the schema that contains the created or altered table.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_collation: Option<String>,
     /// Whether the source omits rows changed by foreign key cascades from its binlog.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unlogged_cascades: bool,
     /// For `DdlStep::Swap`: how many rows the log shows being written to the ghost table. `None` if not all were counted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ghost_rows: Option<u64>,
     /// What the statement does beyond the definition in `resolution`.
-    #[serde(default)]
     pub intent: ChangeIntent,
     /// The servers that the statement passed through before the source.
-    #[serde(default, skip_serializing_if = "Origin::is_local")]
     pub origin: Origin,
     /// Who executed the statement. `None` unless the sink publishes this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<LogAuthor>,
     /// The resulting table definition, which the source task computes. `None` until it has done so.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<DdlResolution>,
 }
 

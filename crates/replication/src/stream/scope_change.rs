@@ -83,16 +83,12 @@ pub struct ScopeChange {
     /// What the job replicates from now on.
     pub scope: JobScope,
     /// Tables that leave the job. Their data remains on the target.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<TableName>,
     /// Tables to copy, each with its current definition on the source.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copied: Vec<Replacement>,
     /// Default collations of the schemas that the new rules can match, as the source has them now.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub collations: BTreeMap<String, String>,
     /// Set if the job gives up its position. `copied` then has all tables, as they are defined at the new position.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<NewPosition>,
 }
 

@@ -72,24 +72,16 @@ pub enum RowsRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowsResponse {
     /// The answer to `Ranges`. The list ends when `high` or the maximum number of ranges is reached.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeDigest>,
     /// The answer to `Rows` and `Keys`, and the count for `Alike`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rows: Vec<RowDigest>,
     /// The answer to `Contents` and `Alike`: the rows in hex, mapped to the target table's columns.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contents: Vec<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outline: Option<TableOutline>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableName>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub definitions: Vec<TableSchema>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub summaries: Vec<TableSummary>,
     /// The answer to `KeyOrder`. Two servers are known to sort the key alike if their answers are equal.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<String>,
     /// The transactions that the server had executed after the read. The rows reflect no later transaction.
     pub executed: TransactionSet,

@@ -7,7 +7,6 @@ use crate::sql::name::{has_name, is_same_name};
 /// What a statement does that its two definitions do not show. For example, a renamed column keeps its values, whereas a column that
 /// is dropped and added again loses them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ChangeIntent {
     /// Old and new name.
     pub renamed_columns: Vec<(String, String)>,

@@ -32,7 +32,6 @@ pub mod sql_mode {
 /// The session settings that determined how the source interpreted a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DdlSession {
-    #[serde(default)]
     pub server: ServerVersion,
     /// Default schema; empty if there is none.
     pub default_schema: String,
@@ -51,7 +50,6 @@ pub struct DdlSession {
     /// its UTC offset at `timestamp_us`.
     pub time_zone: Option<String>,
     /// Whether the UTC offset of the original zone changes over time, so that `time_zone` is right only for `timestamp_us`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_varying_offset: bool,
     /// The UTC offset in seconds at each date literal of the statement. Set only if the offset varies.
     #[serde(skip)]
@@ -60,13 +58,10 @@ pub struct DdlSession {
     #[serde(skip)]
     pub explicit_timestamps: Option<bool>,
     /// `lc_time_names` as a number; `None` if it is en_US.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_names: Option<u16>,
     /// `auto_increment_increment` and `auto_increment_offset`; `None` if both are 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_increment: Option<[u16; 2]>,
     /// `foreign_key_checks` was off.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_foreign_keys: bool,
 }
 

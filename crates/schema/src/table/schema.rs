@@ -49,7 +49,6 @@ pub struct TableSchema {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_collation: Option<String>,
     /// The definition in the source's terms. It is shared, because the tables of a job are cloned and compared at every schema change.
-    #[serde(rename = "create_sql")]
     pub definition: Arc<TableDefinition>,
     /// How the table is mapped to the target; `None` if it is replicated unchanged. Omitted from the stored text if `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,7 +60,6 @@ pub struct TableSchema {
     #[serde(skip)]
     pub roles: Vec<Option<ColumnRole>>,
     /// What the sink knows about the target table. This state is preserved across schema changes.
-    #[serde(default)]
     pub state: TableState,
 }
 

@@ -1,7 +1,6 @@
 //! Serializes a [`TableSchema`], and validates one that comes from another peer or from the target.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +17,7 @@ impl Serialize for TableSchema {
 /// Rejects ordinals that are out of range. Definitions can come from other peers, and their ordinals are used as indexes.
 impl<'de> Deserialize<'de> for TableSchema {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut table = Self::deserialize(deserializer)?;
-        // Earlier versions stored the output of `SHOW CREATE TABLE`, which omits the schema of a parent in the same schema.
-        let keys = &mut Arc::make_mut(&mut table.definition).foreign_keys;
-        for key in keys.iter_mut().filter(|key| key.parent.schema.is_empty()) {
-            key.parent.schema.clone_from(&table.name.schema);
-        }
+        let table = Self::deserialize(deserializer)?;
         let of_key = table.key.iter().flat_map(|key| &key.columns);
         let of_map = table.map.iter().flat_map(|map| &map.columns).map(|column| &column.at);
         let of_defaults = table.defaults.iter().flat_map(BTreeMap::keys);

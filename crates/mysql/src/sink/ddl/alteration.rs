@@ -458,7 +458,7 @@ impl TargetChange {
         // The source's mode may truncate values, which must not happen to rows that only the target has.
         let is_replayed =
             matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && !before.transforms().shares_table();
-        // A definition that an earlier version stored does not say which server it comes from.
+        // The source may have been upgraded since the table last changed. Both definitions must be translated by the same rules.
         let mut old = before.clone();
         old.definition_mut().server = after.definition.server;
         let mut change = Self {

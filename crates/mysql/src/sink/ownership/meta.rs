@@ -25,9 +25,6 @@ const ASCII: &str = "MEDIUMTEXT CHARACTER SET ascii NOT NULL";
 const TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL";
 const NULLABLE_TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4";
 
-/// The comment of `fence` in the previous version, which is upgraded when a job starts.
-const VERSION_1: &str = "peer-meta version 1";
-
 /// The sentinel row in `progress`. It makes a commit fail if the job's progress row is missing. A commit is an upsert that
 /// normally updates the job's row. Without that row, the upsert collides with the sentinel on the unique column `sentinel_key`,
 /// and then fails the epoch check. That column is NULL in all other rows.
@@ -220,19 +217,14 @@ impl Meta {
     /// # Errors
     /// `Unsuitable` if the schema's `fence` table belongs to an application or to another version of the meta schema.
     pub(crate) async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
-        Ok(self.version(session).await?.is_some())
-    }
-
-    /// Returns the comment of the table `fence`; `None` if there is no such table.
-    async fn version(&self, session: &mut Session) -> Result<Option<String>, Error> {
         let sql = format!(
             "SELECT table_comment FROM information_schema.tables WHERE table_schema = {} AND table_name = 'fence'",
             quote::text(&self.schema)
         );
         let comment: Option<String> = session.first(sql).await?;
         match comment {
-            None => Ok(None),
-            Some(comment) if comment == FENCE_COMMENT || comment == VERSION_1 => Ok(Some(comment)),
+            None => Ok(false),
+            Some(comment) if comment == FENCE_COMMENT => Ok(true),
             Some(comment) => Err(Error::Unsuitable {
                 object: format!("schema {} on the target", self.schema),
                 found: format!("a table `fence` with the comment `{comment}`").into(),
@@ -254,26 +246,10 @@ impl Meta {
 
     /// Creates the schema if it is missing. The CREATE privilege is not needed if the schema already exists.
     pub(crate) async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
-        match self.version(session).await?.as_deref() {
-            None => self.create(session).await,
-            Some(VERSION_1) => self.upgrade(session).await,
-            Some(_) => Ok(()),
+        if !self.exists(session).await? {
+            self.create(session).await?;
         }
-    }
-
-    /// Adds the columns that version 1 lacks. Several jobs may do this at once.
-    async fn upgrade(&self, session: &mut Session) -> Result<(), Error> {
-        const DUPLICATE_COLUMN: u16 = 1060;
-        let columns = format!("rows_written {COUNTER}, rows_deleted {COUNTER}, rows_left {COUNTER}");
-        match session
-            .execute(format!("ALTER TABLE {} ADD ({columns})", self.table("copy")))
-            .await
-        {
-            Err(error) if error.server_code() == Some(DUPLICATE_COLUMN) => {}
-            outcome => drop(outcome?),
-        }
-        let sql = format!("ALTER TABLE {} COMMENT = {}", self.table("fence"), quote::text(FENCE_COMMENT));
-        session.execute(sql).await.map(drop)
+        Ok(())
     }
 
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
@@ -334,7 +310,7 @@ mod tests {
     /// Any change to this definition requires a new version in `FENCE_COMMENT` (docs/reference/stability.md).
     #[test]
     fn meta_schema_matches_golden_file() {
-        let golden = include_str!("../../../../../tests/golden/v2/peer_meta.sql").lines();
+        let golden = include_str!("../../../../../tests/golden/v1/peer_meta.sql").lines();
         let on_demand = ["`cutover`", "`dropped_trigger`", "`shared_table`"];
         let is_created_on_demand = |line: &str| on_demand.iter().any(|name| line.contains(name));
         let expected = golden.filter(|line| !is_created_on_demand(line));

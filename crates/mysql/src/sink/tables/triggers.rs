@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn dropped_triggers_table_matches_golden_file() {
-        let golden = include_str!("../../../../../tests/golden/v2/peer_meta.sql");
+        let golden = include_str!("../../../../../tests/golden/v1/peer_meta.sql");
         assert!(golden.contains(&format!("`{DROPPED}` {DROPPED_DEFINITION};")));
     }
 }
