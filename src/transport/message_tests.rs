@@ -39,8 +39,7 @@ const DIGESTS: &str = r#"{"ranges":[],"rows":[],"contents":["c"],"outline":null,
 const ORDER: &str = r#"{"tables":[],"one_of":1,"rows_per_s":0,"repair":"no"}"#;
 const PROPOSAL: &str = r#"{"ballot":[1,2],"value":null}"#;
 const ACCEPTOR: &str = r#"{"promised":[1,2],"accepted":[0,0],"value":{"voters":[],"queue":{"candidates":[],"last_token":0}}}"#;
-const HEALTH: &str =
-    r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"has_receivers":false,"receivers":{}}"#;
+const HEALTH: &str = r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"has_receivers":false,"receivers":{}}"#;
 const SERVER_ANSWER: &str = r#"{"server_uuid":"u","address":["h",1],"is_writable":true,"is_offline":false,"executed":"","log_end":"","is_committed":null,"survey":{"schemas":[],"objects":[],"definers":{},"active":[],"tables":[],"privileged":[],"connected":[],"unfenced":[],"protected":[],"is_group_member":false,"ignores_persisted":false,"plugins":{},"sees_all":false,"may_hold":false,"may_define":false,"may_create_accounts":false,"is_replica":false,"forgets_settings":false,"limited_flavor":null},"definition":null,"account":null,"privileges":{"granted":[],"restricted":[]},"counters":[],"has_writers":false,"has_same_definition":false,"programs_digest":""}"#;
 
 fn json<T: serde::de::DeserializeOwned>(text: &str) -> Json<T> {

@@ -204,6 +204,27 @@ fn client_crates_are_confined_to_their_folders() {
     assert_clean("an outside crate is named in its own folder only", &breaches);
 }
 
+/// Without the limits of `wire::codec`, a few hostile bytes make bincode abort the process.
+#[test]
+fn bincode_is_only_derived_outside_the_wire_module() {
+    let mut sources = sources();
+    sources.retain(|source| {
+        !source.path.starts_with("crates/replication/src/wire/") && source.path != "crates/schema/src/encoding.rs"
+    });
+    let breaches = violations_in(&sources, |_, line| {
+        let imports_derives = line.strip_prefix("use bincode::").is_some_and(|names| {
+            let mut names = names.trim_matches(['{', '}', ';']).split(", ");
+            names.all(|name| ["BorrowDecode", "Decode", "Encode"].contains(&name))
+        });
+        if imports_derives {
+            vec![]
+        } else {
+            named(line, &["bincode::"])
+        }
+    });
+    assert_clean("other modules name only bincode's derives", &breaches);
+}
+
 /// `println!` and `eprintln!` panic when their reader has gone or the disk is full: a peer would end for a line that nobody reads.
 #[test]
 fn only_the_output_module_prints() {

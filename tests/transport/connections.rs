@@ -16,7 +16,7 @@ use peer::transport::quic::{self, Windows};
 use peer::transport::stream::Stream;
 use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::NodeId;
-use peer_replication::wire::{WIRE_VERSION, CONTROL_BYTES_MAX, DATA, Frame, WireError};
+use peer_replication::wire::{CONTROL_BYTES_MAX, DATA, Frame, WIRE_VERSION, WireError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

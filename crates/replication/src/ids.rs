@@ -4,11 +4,12 @@
 
 use std::fmt;
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// A peer's identity, as opposed to its name. It is generated randomly with the peer's store, kept in `data_dir`, and bound to
 /// the peer's certificate.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct NodeId(pub String);
 
@@ -18,13 +19,13 @@ pub struct NodeId(pub String);
 pub struct Generation(pub u64);
 
 /// A job's name, `[A-Za-z0-9][A-Za-z0-9_-]{0,63}` (checked by `config`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct JobName(pub String);
 
 /// The number of times that a job name has been created or purged (its causal length). The count is odd while the job exists, and
 /// becomes even when the job is purged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
@@ -43,17 +44,17 @@ impl JobId {
 
 /// The fencing token for writes to the target. The fence row issues a higher epoch to each new owner
 /// (docs/algorithms/fenced-commit.md).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
 /// Sequence number of a source task among those that one sink owner has started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct SourceEpoch(pub u64);
 
 /// Sequence number of a group committed on the target. Each commit advances `progress.seq` with a compare-and-set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct Seq(pub u64);
 

@@ -27,6 +27,7 @@
 #![warn(unreachable_pub)]
 
 pub mod definition;
+mod encoding;
 pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;

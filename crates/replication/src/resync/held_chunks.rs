@@ -429,7 +429,7 @@ impl HeldChunks {
         }
         held.bytes_max = held.bytes + held.bytes / 2 + GROWTH_BYTES_MAX;
         let content = if table.rewinds >= REWINDS_MAX && table.hasher.has_key() && table.chunks.is_empty() {
-            let differing = bitmap(sums.len(), |_| true);
+            let differing = bitmap(sums.len(), |_| true).to_vec();
             let rows = held.listing(&differing, &table.hasher)?;
             held.rows.values_mut().flatten().for_each(|row| row.state = OnTarget::Wanted);
             held.phase = Phase::Compared;
@@ -502,7 +502,10 @@ impl HeldChunks {
                 }
                 Phase::Summarized if !held.is_outdated => {
                     let rows = held.listing(&marked, &table.hasher)?;
-                    let listing = StepContent::Listing { differing: marked, rows };
+                    let listing = StepContent::Listing {
+                        differing: marked.to_vec(),
+                        rows,
+                    };
                     return Ok(vec![ResyncAction::Send(held.chunk.clone(), listing)]);
                 }
                 Phase::Listed(identities) => held.mark_wanted(&identities, &marked),

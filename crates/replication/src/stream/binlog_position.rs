@@ -1,9 +1,10 @@
 //! A file and an offset in a server's binary log.
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// A place in the binary log of one server.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct BinlogPosition {
     /// File name, `binlog.000003`.
     pub file: String,

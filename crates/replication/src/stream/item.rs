@@ -1,10 +1,13 @@
 //! The ordered sequence of items that the source task sends (docs/algorithms/copy.md).
 //!
 //! Produced by the reader and the interleaver, sent by `wire::batch`, and grouped by `apply::group`. The sink applies items in
-//! this order and never compares keys with cursors.
+//! this order and never compares keys with cursors. The wire format is derived from these types, in which fields and variants are
+//! identified by their position (`wire::WIRE_VERSION`).
 
 use std::sync::Arc;
 
+use bincode::{BorrowDecode, Decode, Encode};
+use bytes::Bytes;
 use peer_schema::row::{Change, Key, Row};
 use peer_schema::table::{SchemaId, TableSchema};
 
@@ -20,7 +23,8 @@ use crate::stream::scope_change::ScopeChange;
 use crate::stream::transaction_set::{TransactionId, TransactionSet};
 
 /// A transaction, or one part of a large transaction. The parts of a transaction are consecutive in the stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+#[bincode(decode_context = "Bytes")]
 pub struct TxnPart {
     pub gtid: TransactionId,
     pub is_first: bool,
@@ -62,7 +66,8 @@ impl TxnPart {
 }
 
 /// The rows in one key range of a table, as of this point in the stream. They include all earlier changes to that range.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+#[bincode(decode_context = "Bytes")]
 pub struct Chunk {
     pub table: SchemaId,
     /// The exclusive lower bound of the key range. `None` if the chunk begins with the first row.
@@ -75,14 +80,15 @@ pub struct Chunk {
     pub is_last: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CopyPlan {
     pub table: SchemaId,
     /// The source server's estimate of the table's row count, for progress display. `None` if there is no estimate.
     pub rows_estimate: Option<u64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+#[bincode(decode_context = "Bytes")]
 pub enum Item {
     /// The first item of a job that has no progress yet. It gives the stream's starting position and the tables to copy.
     Start {

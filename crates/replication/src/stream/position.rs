@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::stream::binlog_position::BinlogPosition;
@@ -14,7 +15,7 @@ pub const FIRST_EVENT: u64 = 4;
 
 /// A point in the stream, represented as the set of transactions before it, in one of three [forms](PositionForm). XA
 /// transactions that are prepared but not yet resolved leave gaps in the set.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct Position(TransactionSet);
 

@@ -3,6 +3,7 @@
 //!
 //! `resync::held_chunks` produces the steps and consumes the answers. `peer_mysql::sink::resync` does the reverse.
 
+use bincode::{BorrowDecode, Decode, Encode};
 use bytes::Bytes;
 use peer_schema::row::{Key, Row};
 use peer_schema::table::SchemaId;
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::stream::transaction_set::TransactionSet;
 
 /// One step for one chunk. It describes the source at its own point in the stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+#[bincode(decode_context = "Bytes")]
 pub struct ResyncStep {
     pub chunk: ComparedChunk,
     /// See `TxnPart::acknowledged`.
@@ -19,8 +21,20 @@ pub struct ResyncStep {
     pub content: StepContent,
 }
 
+impl ResyncStep {
+    /// Whether the chunk has at least one bucket, and a summary has one sum for each.
+    pub(crate) fn has_valid_buckets(&self) -> bool {
+        let buckets = self.chunk.buckets as usize;
+        match &self.content {
+            _ if buckets == 0 => false,
+            StepContent::Summary(sums) => sums.len() == buckets,
+            StepContent::Listing { .. } | StepContent::Rows { .. } => true,
+        }
+    }
+}
+
 /// Identifies a chunk in all its steps.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ComparedChunk {
     pub table: SchemaId,
     /// Unique within a subscription.
@@ -35,12 +49,13 @@ pub struct ComparedChunk {
     pub buckets: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+#[bincode(decode_context = "Bytes")]
 pub enum StepContent {
     /// The sum of the digests in each bucket. The answer marks the buckets that differ.
     Summary(Vec<u64>),
     /// All rows of the buckets that the bitmap `differing` marks. The answer marks the rows that the target needs.
-    Listing { differing: Bytes, rows: Vec<RowHash> },
+    Listing { differing: Vec<u8>, rows: Vec<RowHash> },
     /// The rows that the target needs. Many rows of a keyless table take several steps.
     Rows {
         rows: Vec<Row>,
@@ -51,7 +66,7 @@ pub enum StepContent {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RowHash {
     /// The hash of the row's key, or its digest if the table has no key.
     pub identity: u64,

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::stream::binlog_position::BinlogPosition;
@@ -59,7 +60,7 @@ pub enum PositionForm {
 }
 
 /// A sequence in which transactions are numbered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum SourceId {
     /// A MySQL server's UUID in big-endian bytes, and the GTID tag in lower case (empty if there is no tag).
     Server { uuid: [u8; 16], tag: String },
@@ -70,7 +71,7 @@ pub enum SourceId {
 }
 
 /// The identifier of a transaction. On a source without GTIDs, this is the binlog position at which the transaction begins.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Encode)]
 pub struct TransactionId {
     pub source: SourceId,
     /// The transaction's sequence number, starting at 1.

@@ -1,101 +1,34 @@
 //! Encodes items of the change sequence as batches. Each batch is the body of one data frame.
 //!
-//! `actors::source::sender` encodes batches, and `actors::sink::receiver` decodes them. Before compression, a batch is a bincode
-//! header (the items without their rows, with table definitions as JSON text) followed by the raw bytes of all rows in order.
-//! `compress` then packs the whole batch. On receipt, `frame` has already checked the length and checksum; this module unpacks
-//! and decodes within limits, and checks that every byte was consumed. Rows are slices of the unpacked body. This module does not
-//! split items: the sender limits batches using `item_bytes`.
+//! `actors::source::sender` encodes batches, and `actors::sink::receiver` decodes them. A batch is a list of items in the encoding
+//! that is derived from [`Item`], packed by `compress`. On receipt, `frame` has already checked the length and checksum; this module
+//! unpacks and decodes within limits. Rows are slices of the unpacked body. This module does not split items: the sender limits
+//! batches using `item_bytes`.
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
-use peer_schema::row::image::PartialRow;
-use peer_schema::row::{Change, Key, Row};
-use peer_schema::table::SchemaId;
 
 use crate::job::spec::Compression;
-use crate::stream::item::{Chunk, CopyPlan, Item, TxnPart};
-use crate::stream::origin::Origin;
-use crate::stream::resync_step::StepContent;
-use crate::stream::schema_change::Ddl;
-use crate::stream::transaction_set::{PositionError, TransactionSet};
+use crate::stream::item::Item;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
-use crate::wire::json::{catalog_json, ddl_json, scope_json};
-use crate::wire::resync_head::ResyncHead;
-use crate::wire::txn_head::{ChangeHead, DetailsHead, GtidHead, ImageHead, TxnHead};
 
 /// Maximum uncompressed size of a batch, which must hold an UPDATE of the largest supported row. It bounds the memory that one
 /// peer can make another allocate. The value is an estimate: four times the default `max_allowed_packet` of 64 MiB, which leaves
 /// room for the before and after images of a row of that size.
 pub const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// An item without its rows. New variants must be appended, because variants are numbered by position on the wire.
-#[derive(Debug, Encode, Decode)]
-enum Head {
-    Start {
-        executed: String,
-        fingerprint: String,
-        source_uuid: String,
-        copy: Vec<PlanHead>,
-        catalog: String,
-    },
-    Table {
-        id: u32,
-        json: String,
-    },
-    Txn(TxnHead),
-    Chunk(ChunkHead),
-    Reset {
-        table: u32,
-    },
-    Ddl {
-        json: String,
-        statement: Vec<u8>,
-    },
-    /// A transaction that commits or rolls back a prepared XA transaction.
-    XaEnd(TxnHead, GtidHead),
-    Scope {
-        json: String,
-    },
-    /// Like `Txn` or `XaEnd`, plus the servers that the transaction passed through before it reached the source. Sent only to
-    /// sinks that declare support for this variant.
-    Relayed(TxnHead, Option<GtidHead>, String),
-    /// Like `Relayed`, plus the set of the target's transactions that the source had already received.
-    Paired(TxnHead, Option<GtidHead>, String, String),
-    /// Like `Txn` or `XaEnd`, plus the binlog position of each change. Sent only to Kafka sinks, which do not need origins.
-    Detailed(TxnHead, Option<GtidHead>, DetailsHead),
-    Resync(ResyncHead),
-    ReversePosition(String),
-}
-
-#[derive(Debug, Encode, Decode)]
-struct PlanHead {
-    table: u32,
-    rows_estimate: Option<u64>,
-}
-
-#[derive(Debug, Encode, Decode)]
-struct ChunkHead {
-    table: u32,
-    low: Option<Vec<Vec<u8>>>,
-    high: Option<Vec<Vec<u8>>>,
-    is_last: bool,
-    /// Lengths of the rows.
-    rows: Vec<u32>,
-}
-
-/// State that a link reuses across batches: the compressor's hash table and the uncompressed buffer.
+/// State that a link keeps across batches, such as the compressor's hash table.
 #[derive(Default)]
 pub struct BatchEncoder {
     compressor: Compressor,
-    plain: Vec<u8>,
+    raw_bytes: usize,
 }
 
 impl BatchEncoder {
     /// Returns the size of the last batch before compression, in bytes.
     pub fn raw_bytes(&self) -> usize {
-        self.plain.len()
+        self.raw_bytes
     }
 }
 
@@ -105,14 +38,11 @@ impl BatchEncoder {
 /// # Errors
 /// [`WireError::TooLong`] if the items exceed [`BATCH_BYTES_MAX`] before compression, since the receiver would reject them.
 pub fn encode_batch(items: &[Item], compression: Compression, encoder: &mut BatchEncoder) -> Result<Bytes, WireError> {
-    let heads: Vec<Head> = items.iter().map(head_of).collect();
-    encoder.plain = codec::encode(&heads);
-    for item in items {
-        each_row(item, |row| encoder.plain.extend_from_slice(&row.0));
-    }
+    let plain = codec::encode(items);
+    encoder.raw_bytes = plain.len();
     // Reserve one byte for the codec byte that `compress` puts before the body.
-    WireError::check_length("a batch", encoder.plain.len(), BATCH_BYTES_MAX - 1)?;
-    Ok(encoder.compressor.pack(&encoder.plain, compression))
+    WireError::check_length("a batch", plain.len(), BATCH_BYTES_MAX - 1)?;
+    Ok(encoder.compressor.pack(&plain, compression))
 }
 
 /// Decodes the output of [`encode_batch`].
@@ -120,295 +50,26 @@ pub fn encode_batch(items: &[Item], compression: Compression, encoder: &mut Batc
 /// # Errors
 /// Any [`WireError`]. Damaged or hostile input never causes a panic, or an allocation above the limits in `wire`.
 pub fn decode_batch(packed: Bytes) -> Result<Vec<Item>, WireError> {
-    let plain = unpack(packed)?;
-    let (heads, consumed) = codec::decode_front::<Vec<Head>>(&plain, BATCH_BYTES_MAX)?;
-    let mut body = Body {
-        bytes: plain,
-        at: consumed,
-    };
-    let items = heads
-        .into_iter()
-        .map(|head| item_of(head, &mut body))
-        .collect::<Result<Vec<_>, _>>()?;
-    if body.at != body.bytes.len() {
-        return Err(WireError::Trailing {
-            what: "a batch",
-            consumed: body.at,
-            found: body.bytes.len(),
-        });
+    let items: Vec<Item> = codec::decode_shared("a batch", &unpack(packed)?, BATCH_BYTES_MAX)?;
+    if items
+        .iter()
+        .any(|item| matches!(item, Item::Resync(step) if !step.has_valid_buckets()))
+    {
+        return Err(WireError::malformed(
+            "a step of a resynchronization",
+            "a wrong number of buckets",
+        ));
     }
     Ok(items)
-}
-
-fn head_of(item: &Item) -> Head {
-    match item {
-        Item::Start {
-            executed,
-            fingerprint,
-            source_uuid,
-            copy,
-            catalog,
-        } => Head::Start {
-            catalog: catalog_json(catalog),
-            executed: executed.to_string(),
-            fingerprint: fingerprint.to_string(),
-            source_uuid: source_uuid.clone(),
-            copy: copy.iter().map(plan_head_of).collect(),
-        },
-        Item::Table { id, table } => Head::Table {
-            id: id.0,
-            json: serde_json::to_string(table).expect("a definition has only text and number keys"),
-        },
-        Item::Txn(part) => {
-            let head = TxnHead::new(part, part.changes.iter().map(change_head_of).collect());
-            let prepared = part.prepared.as_ref().map(GtidHead::new);
-            if let Some(details) = &part.details {
-                return Head::Detailed(head, prepared, DetailsHead::new(details));
-            }
-            match (prepared, &part.acknowledged) {
-                (prepared, Some(acknowledged)) => Head::Paired(head, prepared, part.origin.to_string(), acknowledged.to_string()),
-                (prepared, None) if !part.origin.is_local() => Head::Relayed(head, prepared, part.origin.to_string()),
-                (None, None) => Head::Txn(head),
-                (Some(prepared), None) => Head::XaEnd(head, prepared),
-            }
-        }
-        Item::Chunk(chunk) => Head::Chunk(ChunkHead {
-            table: chunk.table.0,
-            low: chunk.low.as_ref().map(|key| key.0.clone()),
-            high: chunk.high.as_ref().map(|key| key.0.clone()),
-            is_last: chunk.is_last,
-            rows: chunk.rows.iter().map(row_length).collect(),
-        }),
-        Item::Resync(step) => Head::Resync(ResyncHead::new(step, row_length)),
-        Item::Reset { table } => Head::Reset { table: table.0 },
-        Item::Ddl(ddl) => Head::Ddl {
-            json: ddl_json(ddl),
-            statement: ddl.statement.clone(),
-        },
-        Item::Scope(change) => Head::Scope {
-            json: scope_json(change),
-        },
-        Item::ReversePosition(applied) => Head::ReversePosition(applied.to_string()),
-    }
-}
-
-fn plan_head_of(plan: &CopyPlan) -> PlanHead {
-    PlanHead {
-        table: plan.table.0,
-        rows_estimate: plan.rows_estimate,
-    }
-}
-
-fn change_head_of(change: &Change) -> ChangeHead {
-    match change {
-        Change::Insert { table, after } => ChangeHead::Insert {
-            table: table.0,
-            after: row_length(after),
-        },
-        Change::Update { table, before, after } => ChangeHead::Update {
-            table: table.0,
-            before: row_length(before),
-            after: row_length(after),
-        },
-        Change::Delete { table, before } => ChangeHead::Delete {
-            table: table.0,
-            before: row_length(before),
-        },
-        Change::Partial { table, before, after } => ChangeHead::Partial {
-            table: table.0,
-            before: image_head_of(before),
-            after: after.as_ref().map(image_head_of),
-        },
-        Change::Cascade(change) => match change_head_of(change) {
-            ChangeHead::Delete { table, before } => ChangeHead::CascadeDelete { table, before },
-            ChangeHead::Update { table, before, after } => ChangeHead::CascadeUpdate { table, before, after },
-            ChangeHead::Partial { table, before, after } => ChangeHead::CascadePartial { table, before, after },
-            // Inserts never cascade.
-            other => other,
-        },
-    }
-}
-
-fn image_head_of(image: &PartialRow) -> ImageHead {
-    ImageHead {
-        present: image.present.to_vec(),
-        row: row_length(&image.row),
-    }
-}
-
-/// No row can exceed 4 GiB. If one did, the batch would be rejected as too long before this length is used.
-fn row_length(row: &Row) -> u32 {
-    u32::try_from(row.0.len()).unwrap_or(u32::MAX)
-}
-
-fn each_row(item: &Item, take: impl FnMut(&Row)) {
-    match item {
-        Item::Txn(part) => part.changes.iter().flat_map(Change::rows).for_each(take),
-        Item::Chunk(chunk) => chunk.rows.iter().for_each(take),
-        Item::Resync(step) => {
-            if let StepContent::Rows { rows, .. } = &step.content {
-                rows.iter().for_each(take);
-            }
-        }
-        Item::Start { .. }
-        | Item::Table { .. }
-        | Item::Reset { .. }
-        | Item::Ddl(_)
-        | Item::Scope(_)
-        | Item::ReversePosition(_) => {}
-    }
-}
-
-/// The raw rows after the header, consumed from the front.
-struct Body {
-    bytes: Bytes,
-    at: usize,
-}
-
-impl Body {
-    fn row(&mut self, length: u32) -> Result<Row, WireError> {
-        let left = self.bytes.len() - self.at;
-        let length = length as usize;
-        if length > left {
-            return Err(WireError::truncated("the rows of a batch", left, length));
-        }
-        let row = self.bytes.slice(self.at..self.at + length);
-        self.at += length;
-        Ok(Row(row))
-    }
-}
-
-fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
-    Ok(match head {
-        Head::Start {
-            executed,
-            fingerprint,
-            source_uuid,
-            copy,
-            catalog,
-        } => Item::Start {
-            fingerprint: fingerprint
-                .parse()
-                .map_err(|error: PositionError| WireError::malformed("a fingerprint", error))?,
-            catalog: serde_json::from_str(&catalog).map_err(|error| WireError::malformed("a catalog", error))?,
-            executed: TransactionSet::parse(&executed)
-                .map_err(|error| WireError::malformed("a GTID set", error))?
-                .into(),
-            source_uuid,
-            copy: copy.into_iter().map(plan_of).collect(),
-        },
-        Head::Table { id, json } => Item::Table {
-            id: SchemaId(id),
-            table: serde_json::from_str(&json).map_err(|error| WireError::malformed("a table", error))?,
-        },
-        Head::Txn(head) => Item::Txn(txn_of(head, None, body)?),
-        Head::XaEnd(head, prepared) => Item::Txn(txn_of(head, Some(prepared), body)?),
-        Head::Relayed(head, prepared, origin) => Item::Txn(TxnPart {
-            origin: origin_of(&origin)?,
-            ..txn_of(head, prepared, body)?
-        }),
-        Head::Paired(head, prepared, origin, acknowledged) => Item::Txn(TxnPart {
-            origin: origin_of(&origin)?,
-            acknowledged: Some(
-                TransactionSet::parse(&acknowledged)
-                    .map_err(|error| WireError::malformed("the acknowledged transactions", error))?
-                    .into(),
-            ),
-            ..txn_of(head, prepared, body)?
-        }),
-        Head::Detailed(head, prepared, details) => Item::Txn(TxnPart {
-            details: Some(Box::new(details.into_details())),
-            ..txn_of(head, prepared, body)?
-        }),
-        Head::Chunk(head) => Item::Chunk(Chunk {
-            table: SchemaId(head.table),
-            low: head.low.map(Key),
-            high: head.high.map(Key),
-            rows: head
-                .rows
-                .into_iter()
-                .map(|length| body.row(length))
-                .collect::<Result<_, _>>()?,
-            is_last: head.is_last,
-        }),
-        Head::Resync(head) => Item::Resync(Box::new(head.into_step(|length| body.row(length))?)),
-        Head::ReversePosition(text) => {
-            Item::ReversePosition(TransactionSet::parse(&text).map_err(|error| WireError::malformed("a GTID set", error))?)
-        }
-        Head::Reset { table } => Item::Reset { table: SchemaId(table) },
-        Head::Ddl { json, statement } => Item::Ddl(Box::new(Ddl {
-            statement,
-            ..serde_json::from_str(&json).map_err(|error| WireError::malformed("a schema change", error))?
-        })),
-        Head::Scope { json } => {
-            Item::Scope(serde_json::from_str(&json).map_err(|error| WireError::malformed("a change to the job's tables", error))?)
-        }
-    })
-}
-
-fn plan_of(head: PlanHead) -> CopyPlan {
-    CopyPlan {
-        table: SchemaId(head.table),
-        rows_estimate: head.rows_estimate,
-    }
-}
-
-fn origin_of(text: &str) -> Result<Origin, WireError> {
-    Origin::parse(text).ok_or_else(|| WireError::malformed("the origin of a transaction", "not a list of servers"))
-}
-
-fn txn_of(mut head: TxnHead, prepared: Option<GtidHead>, body: &mut Body) -> Result<TxnPart, WireError> {
-    let changes = std::mem::take(&mut head.changes).into_iter();
-    let changes = changes.map(|change| change_of(change, body)).collect::<Result<_, _>>()?;
-    let part = prepared
-        .map(GtidHead::into_gtid)
-        .transpose()
-        .and_then(|prepared| head.into_part(changes, prepared));
-    part.map_err(|error| WireError::malformed("a GTID", error))
-}
-
-fn change_of(head: ChangeHead, body: &mut Body) -> Result<Change, WireError> {
-    Ok(match head {
-        ChangeHead::Insert { table, after } => Change::Insert {
-            table: SchemaId(table),
-            after: body.row(after)?,
-        },
-        ChangeHead::Update { table, before, after } => Change::Update {
-            table: SchemaId(table),
-            before: body.row(before)?,
-            after: body.row(after)?,
-        },
-        ChangeHead::Delete { table, before } => Change::Delete {
-            table: SchemaId(table),
-            before: body.row(before)?,
-        },
-        ChangeHead::Partial { table, before, after } => Change::Partial {
-            table: SchemaId(table),
-            before: image_of(before, body)?,
-            after: after.map(|after| image_of(after, body)).transpose()?,
-        },
-        ChangeHead::CascadeDelete { table, before } => cascade_of(ChangeHead::Delete { table, before }, body)?,
-        ChangeHead::CascadeUpdate { table, before, after } => cascade_of(ChangeHead::Update { table, before, after }, body)?,
-        ChangeHead::CascadePartial { table, before, after } => cascade_of(ChangeHead::Partial { table, before, after }, body)?,
-    })
-}
-
-fn cascade_of(head: ChangeHead, body: &mut Body) -> Result<Change, WireError> {
-    Ok(Change::Cascade(Box::new(change_of(head, body)?)))
-}
-
-fn image_of(head: ImageHead, body: &mut Body) -> Result<PartialRow, WireError> {
-    Ok(PartialRow {
-        row: body.row(head.row)?,
-        present: head.present.into(),
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use peer_schema::definition::DdlSession;
+    use peer_schema::row::image::PartialRow;
+    use peer_schema::row::{Change, Key, Row};
     use peer_schema::sql::name::TableName;
-    use peer_schema::table::{Column, ColumnKind, TableSchema};
+    use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -417,12 +78,16 @@ mod tests {
     use crate::scope::selection::Selection;
     use crate::stream::binlog_position::BinlogPosition;
     use crate::stream::catalog::Catalog;
+    use crate::stream::item::{Chunk, CopyPlan, TxnPart};
     use crate::stream::log_details::{LogDetails, RowLocation};
+    use crate::stream::origin::Origin;
     use crate::stream::position::Position;
-    use crate::stream::schema_change::{DdlKind, DdlStep, Replacement};
+    use crate::stream::resync_step::{ComparedChunk, ResyncStep, RowHash, StepContent};
+    use crate::stream::schema_change::{Ddl, DdlKind, DdlStep, Replacement};
     use crate::stream::scope_change::ScopeChange;
-    use crate::stream::transaction_set::{SourceId, TransactionId};
-    use crate::wire::weight::item_bytes;
+    use crate::stream::transaction_set::{SourceId, TransactionId, TransactionSet};
+    use crate::wire::frame::DATA_BYTES_MAX;
+    use crate::wire::weight::{change_bytes, item_bytes};
 
     fn row() -> impl Strategy<Value = Row> {
         vec(any::<u8>(), 0..40).prop_map(|bytes| Row(bytes.into()))
@@ -647,6 +312,7 @@ mod tests {
         expected.extend([7; 16]);
         expected.extend([0, 9, 0, 0, 1, 1, 5, 3, b'b', b'.', b'1', 4, 1, 0, 3, 3]);
         expected.extend(b"row");
+        expected.extend([0; 4]);
         assert_eq!(encoded(&[small_txn()], Compression::Lz4), expected);
     }
 
@@ -663,11 +329,12 @@ mod tests {
             copy: vec![plan(3, Some(200)), plan(4, None)],
             catalog: Catalog::default(),
         };
-        let expected = [0, 1, 1, 1, 0, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0, 2, b'{', b'}'];
-        assert_eq!(encoded(&[start], Compression::Lz4), expected.as_slice());
+        let mut expected = vec![0, 1, 1, 1, 0, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0, 57];
+        expected.extend(br#"{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]}"#);
+        assert_eq!(encoded(&[start], Compression::Lz4), expected);
     }
 
-    /// One change for each variant of `ChangeHead`.
+    /// One change of each kind, with and without a cascade.
     fn every_change() -> Vec<Change> {
         let table = SchemaId(3);
         let row = Row(Bytes::from_static(b"row"));
@@ -693,7 +360,23 @@ mod tests {
         changes
     }
 
-    /// One item for each variant of `Head`, except `Start`.
+    fn resync(buckets: u32, content: StepContent) -> Item {
+        let chunk = ComparedChunk {
+            table: SchemaId(3),
+            id: 1,
+            salt: 2,
+            low: None,
+            high: Some(Key(vec![vec![9]])),
+            buckets,
+        };
+        Item::Resync(Box::new(ResyncStep {
+            chunk,
+            acknowledged: Some(set("0-1-7")),
+            content,
+        }))
+    }
+
+    /// One item of each kind, except `Start`.
     fn every_item() -> Vec<Item> {
         let id = SchemaId(3);
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
@@ -720,13 +403,27 @@ mod tests {
         items.extend([Item::Reset { table: id }, ddl(b"TRUNCATE t".to_vec())]);
         items.push(scope(vec!["gone".into()]));
         items.extend(parts.map(Item::Txn));
+        let steps = [
+            StepContent::Summary(vec![4, 5]),
+            StepContent::Listing {
+                differing: vec![2],
+                rows: vec![RowHash { identity: 6, digest: 7 }],
+            },
+            StepContent::Rows {
+                rows: vec![Row(Bytes::from_static(b"missing"))],
+                compared: 8,
+                is_last: true,
+            },
+        ];
+        items.extend(steps.map(|content| resync(2, content)));
+        items.push(Item::ReversePosition(set("0-1-7")));
         items
     }
 
     /// `REFERENCE=write` creates the golden file, but never replaces it (docs/reference/stability.md).
     #[test]
     fn every_kind_of_item_has_its_golden_bytes() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/v5/batch.bin");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/v1/batch.bin");
         let bytes = encoded(&every_item(), Compression::None);
         if std::env::var("REFERENCE").as_deref() == Ok("write") && !path.exists() {
             std::fs::write(&path, &bytes).expect("the golden file is writable");
@@ -739,13 +436,102 @@ mod tests {
     #[test]
     fn rows_are_slices_of_the_body() {
         let packed = encoded(&[small_txn()], Compression::None);
-        let end = packed.as_ptr_range().end;
+        let body = packed.as_ptr_range();
         let items = decode_batch(packed).expect("whole");
         let Item::Txn(part) = &items[0] else { panic!("{items:?}") };
         let Change::Insert { after, .. } = &part.changes[0] else {
             panic!("{part:?}")
         };
-        assert_eq!(after.0.as_ptr_range().end, end);
+        assert!(body.contains(&after.0.as_ptr()));
+    }
+
+    fn with_changes(changes: Vec<Change>) -> Item {
+        Item::Txn(TxnPart::whole("0-1-9".parse().expect("a gtid"), changes))
+    }
+
+    fn insert(row: Bytes) -> Change {
+        Change::Insert {
+            table: SchemaId(3),
+            after: Row(row),
+        }
+    }
+
+    fn assert_malformed(packed: Bytes, expected: &str) {
+        let decoded = decode_batch(packed);
+        assert!(
+            matches!(&decoded, Err(WireError::Malformed { reason, .. }) if reason.contains(expected)),
+            "{expected}: {decoded:?}"
+        );
+    }
+
+    #[test]
+    fn invalid_items_are_rejected() {
+        let gtid = TransactionId::new(SourceId::Domain { domain: 0, server_id: 1 }, 0);
+        let relayed = TxnPart {
+            origin: Origin::default().through("short"),
+            ..TxnPart::whole("0-1-9".parse().expect("a gtid"), vec![])
+        };
+        let mut keyed_by_nothing = table();
+        keyed_by_nothing.columns.clear();
+        let cases = [
+            (Item::Txn(TxnPart::whole(gtid, vec![])), "invalid GTID"),
+            (Item::Txn(relayed), "not a list of servers"),
+            (resync(0, StepContent::Summary(vec![])), "buckets"),
+            (resync(2, StepContent::Summary(vec![1])), "buckets"),
+            (
+                Item::Table {
+                    id: SchemaId(3),
+                    table: keyed_by_nothing,
+                },
+                "out of range",
+            ),
+        ];
+        for (item, expected) in cases {
+            assert_malformed(encoded(&[item], Compression::None), expected);
+        }
+    }
+
+    #[test]
+    fn nested_cascades_are_rejected_without_recursion() {
+        const CASCADE_TAG: u8 = 4;
+        let mut packed = encoded(&[with_changes(vec![insert(Bytes::from_static(b"row"))])], Compression::None).to_vec();
+        // The row follows the change's tag, its table and the row's length.
+        let change_at = packed.windows(3).position(|bytes| bytes == b"row").expect("the row") - 3;
+        packed.splice(change_at..change_at, vec![CASCADE_TAG; 1 << 20]);
+        assert_malformed(packed.into(), "a cascade within a cascade");
+    }
+
+    /// A row filter can turn a cascading update into an insert.
+    #[test]
+    fn insert_arrives_without_a_cascade() {
+        let plain = insert(Bytes::from_static(b"row"));
+        let sent = with_changes(vec![Change::Cascade(Box::new(plain.clone()))]);
+        assert_eq!(
+            decode_batch(encoded(&[sent], Compression::None)),
+            Ok(vec![with_changes(vec![plain])])
+        );
+    }
+
+    #[test]
+    fn statement_is_sent_once_for_all_its_rows() {
+        let place = RowLocation {
+            query: Some("x".repeat(1000).into()),
+            ..RowLocation::default()
+        };
+        let details = LogDetails {
+            places: vec![place; 100],
+            ..LogDetails::default()
+        };
+        assert!(codec::encode(&details).len() < 2000);
+    }
+
+    #[test]
+    fn largest_row_and_densest_transaction_part_fit_the_memory_limit() {
+        let tiny = insert(Bytes::from_static(&[0]));
+        let changes_max = DATA_BYTES_MAX / 4 / change_bytes(&tiny);
+        let huge = insert(vec![0; 65 << 20].into());
+        let items = [with_changes(vec![tiny; changes_max]), with_changes(vec![huge])];
+        assert!(decode_batch(encoded(&items, Compression::None)).is_ok_and(|decoded| decoded == items));
     }
 
     proptest! {

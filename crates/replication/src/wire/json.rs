@@ -12,9 +12,7 @@ use bincode::error::{DecodeError, EncodeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::stream::catalog::Catalog;
-use crate::stream::schema_change::Ddl;
-use crate::stream::scope_change::ScopeChange;
+use crate::wire::codec::invalid;
 
 /// A value that is sent as JSON text. It is boxed because jobs and reports are much larger than a message's other fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,16 +38,13 @@ impl<T> Deref for Json<T> {
 
 impl<T: Serialize> Encode for Json<T> {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let text = serde_json::to_string(&self.0).map_err(|error| EncodeError::OtherString(error.to_string()))?;
-        text.encode(encoder)
+        encode_json(&self.0, encoder)
     }
 }
 
 impl<Context, T: DeserializeOwned> Decode<Context> for Json<T> {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let text = String::decode(decoder)?;
-        let value = serde_json::from_str(&text).map_err(|error| DecodeError::OtherString(error.to_string()))?;
-        Ok(Self(value))
+        decode_json(decoder).map(Self)
     }
 }
 
@@ -60,16 +55,13 @@ impl<'de, Context, T: DeserializeOwned> BorrowDecode<'de, Context> for Json<T> {
     }
 }
 
-pub(crate) fn ddl_json(ddl: &Ddl) -> String {
-    serde_json::to_string(ddl).expect("a schema change has only text keys")
+pub(super) fn encode_json(value: &impl Serialize, encoder: &mut impl Encoder) -> Result<(), EncodeError> {
+    let text = serde_json::to_string(value).map_err(|error| EncodeError::OtherString(error.to_string()))?;
+    text.encode(encoder)
 }
 
-pub(crate) fn catalog_json(catalog: &Catalog) -> String {
-    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
-}
-
-pub(crate) fn scope_json(change: &ScopeChange) -> String {
-    serde_json::to_string(change).expect("a change of the job's tables has only text keys")
+pub(super) fn decode_json<T: DeserializeOwned>(decoder: &mut impl Decoder) -> Result<T, DecodeError> {
+    serde_json::from_str(&String::decode(decoder)?).map_err(invalid)
 }
 
 #[cfg(test)]

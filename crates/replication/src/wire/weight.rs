@@ -3,12 +3,12 @@
 //! `batch` does the encoding. For the size of a change in memory, see `Change::memory_bytes`.
 
 use peer_schema::row::{Change, Key, Row};
+use serde::Serialize;
 
 use crate::stream::item::Item;
 use crate::stream::log_details::LogDetails;
 use crate::stream::resync_step::StepContent;
 use crate::wire::frame::DATA_BYTES_MAX;
-use crate::wire::json::{catalog_json, ddl_json, scope_json};
 
 /// Maximum overhead of an item, excluding its texts, keys and rows: all varints at their longest.
 const ITEM_BYTES: usize = 128;
@@ -39,9 +39,8 @@ pub fn item_bytes(item: &Item) -> usize {
                 source_uuid,
                 copy,
                 catalog,
-            } => catalog_json(catalog).len() + executed.to_string().len() + source_uuid.len() + copy.len() * PLAN_BYTES,
-            // The table definition's text makes up most of the size. Column names and types are overestimated.
-            Item::Table { table, .. } => schema_bytes(table),
+            } => json_bytes(catalog) + executed.to_string().len() + source_uuid.len() + copy.len() * PLAN_BYTES,
+            Item::Table { table, .. } => json_bytes(table),
             Item::Txn(part) => {
                 let prepared = part.prepared.as_ref().map_or(0, |gtid| gtid.source.heap_bytes() + GTID_BYTES);
                 part.gtid.source.heap_bytes()
@@ -63,8 +62,8 @@ pub fn item_bytes(item: &Item) -> usize {
             }
             Item::Reset { .. } => 0,
             Item::ReversePosition(applied) => applied.to_string().len(),
-            Item::Ddl(ddl) => ddl.statement.len() + ddl_json(ddl).len(),
-            Item::Scope(change) => scope_json(change).len(),
+            Item::Ddl(ddl) => ddl.statement.len() + json_bytes(ddl),
+            Item::Scope(change) => json_bytes(change),
         }
 }
 
@@ -76,7 +75,8 @@ pub fn change_bytes(change: &Change) -> usize {
         }
         Change::Insert { .. } | Change::Update { .. } | Change::Delete { .. } | Change::Cascade(_) => 0,
     };
-    ROW_BYTES + images + change.rows().map(|row| row.0.len()).sum::<usize>()
+    let cascade_tag = usize::from(matches!(change, Change::Cascade(_)));
+    ROW_BYTES + cascade_tag + images + change.rows().map(|row| row.0.len()).sum::<usize>()
 }
 
 fn range_bytes(bounds: [&Option<Key>; 2]) -> usize {
@@ -95,6 +95,6 @@ fn details_bytes(details: &LogDetails) -> usize {
     DETAILS_BYTES + statements.sum::<usize>()
 }
 
-fn schema_bytes(table: &peer_schema::table::TableSchema) -> usize {
-    serde_json::to_string(table).map_or(DATA_BYTES_MAX, |json| json.len())
+fn json_bytes(value: &impl Serialize) -> usize {
+    serde_json::to_string(value).map_or(DATA_BYTES_MAX, |json| json.len())
 }

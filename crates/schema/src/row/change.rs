@@ -1,12 +1,13 @@
 //! A row, its key, and a change of one row.
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::row::image::PartialRow;
 use crate::row::layout::Row;
 use crate::table::schema::SchemaId;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode)]
 pub enum Change {
     Insert {
         table: SchemaId,
@@ -115,7 +116,7 @@ pub fn memory_bytes(changes: &[Change]) -> u64 {
 }
 
 /// A row's key, as the canonical bytes of each key column. `row::key` compares keys.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub struct Key(pub Vec<Vec<u8>>);
 
 impl Key {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::TableDefinition;
@@ -19,7 +20,7 @@ use crate::table::mapping::TableMap;
 use crate::table::transform::ColumnRole;
 
 /// Number of a table within one subscription; rows on the link carry it instead of the table's name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(transparent)]
 pub struct SchemaId(pub u32);
 
@@ -50,7 +51,7 @@ pub struct TableSchema {
     pub schema_collation: Option<String>,
     /// The definition in the source's terms. It is shared, because the tables of a job are cloned and compared at every schema change.
     pub definition: Arc<TableDefinition>,
-    /// How the table is mapped to the target; `None` if it is replicated unchanged. Omitted from the stored text if `None`.
+    /// How the table is mapped to the target; `None` if it is replicated unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<Box<TableMap>>,
     /// Identifies the keys with which the target's values were hashed (`MaskKeys::fingerprint`); `None` without a hash mask.
