@@ -3,6 +3,7 @@
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{hash, table_hash};
 use peer_replication::ids::NodeId;
+use peer_replication::job::document::to_document;
 
 use crate::store::Store;
 use crate::store::access_store::AccessStore;
@@ -29,6 +30,13 @@ fn golden_job_table_keeps_its_bytes_and_hashes() {
         assert_eq!(serde_json::to_string(record).expect("a record serializes"), *json);
         assert_eq!(hash(record), *digest, "{}", record.name);
         assert_eq!(record.job_spec().is_some(), record.is_alive(), "{}", record.name);
+        if let (Some(spec), Some((_, entry))) = (record.job_spec(), record.newest_spec()) {
+            assert_eq!(
+                to_document(&spec),
+                entry.spec,
+                "submitting the same file again must change nothing"
+            );
+        }
         // Check for unknown fields, because a field that was renamed in the code would be kept as unknown and still pass the
         // round trip.
         assert!(record.extra.keys().all(|key| key == "alerts" || key == "group"), "{json}");

@@ -369,6 +369,7 @@ mod tests {
         saved.remove_passwords();
         assert!(!saved.encode().contains("hush"));
         assert_eq!(merge(&saved.records[0], &job()), job());
+        assert_eq!(merge(&job(), &saved.records[0]), job());
     }
 
     #[test]

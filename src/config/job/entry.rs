@@ -13,17 +13,17 @@ pub(super) struct Entry {
     /// The full key, such as `tables[2].to.schema`.
     path: String,
     /// The byte offsets of the key and of its value; `None` for the file itself, and for a required table that it lacks.
-    position: Option<Position>,
-    content: Content,
+    position: Option<EntryOffsets>,
+    content: EntryValue,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Position {
+pub(super) struct EntryOffsets {
     pub key: usize,
     pub value: usize,
 }
 
-pub(super) enum Content {
+pub(super) enum EntryValue {
     Invalid,
     /// A boolean, an integer or a string, spelled as in a job's document.
     Scalar(Value),
@@ -36,7 +36,7 @@ pub(super) enum Content {
 }
 
 impl Entry {
-    pub(super) fn new(path: String, position: Option<Position>, content: Content) -> Self {
+    pub(super) fn new(path: String, position: Option<EntryOffsets>, content: EntryValue) -> Self {
         Self { path, position, content }
     }
 
@@ -71,12 +71,15 @@ impl Entry {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        !matches!(self.content, Content::Invalid | Content::Table { is_complete: false, .. })
+        !matches!(
+            self.content,
+            EntryValue::Invalid | EntryValue::Table { is_complete: false, .. }
+        )
     }
 
     pub(super) fn scalar(&self) -> Option<&Value> {
         match &self.content {
-            Content::Scalar(value) => Some(value),
+            EntryValue::Scalar(value) => Some(value),
             _ => None,
         }
     }
@@ -92,7 +95,7 @@ impl Entry {
 
     fn as_table(&self) -> Option<&BTreeMap<String, Self>> {
         match &self.content {
-            Content::Table { entries, .. } => Some(entries),
+            EntryValue::Table { entries, .. } => Some(entries),
             _ => None,
         }
     }
@@ -127,7 +130,7 @@ impl Entry {
     /// Returns the elements of an array in this table, valid or not.
     pub(super) fn items(&self, name: &str) -> &[Self] {
         match self.get(name).map(|entry| &entry.content) {
-            Some(Content::Array(items)) => items,
+            Some(EntryValue::Array(items)) => items,
             _ => &[],
         }
     }
@@ -135,10 +138,10 @@ impl Entry {
     /// Returns the value without its invalid parts; `None` if it is not valid itself.
     pub(super) fn to_json(&self) -> Option<Value> {
         match &self.content {
-            Content::Invalid | Content::Table { is_complete: false, .. } => None,
-            Content::Scalar(value) => Some(value.clone()),
-            Content::Array(items) => Some(items.iter().filter_map(Self::to_json).collect()),
-            Content::Table { entries, .. } => {
+            EntryValue::Invalid | EntryValue::Table { is_complete: false, .. } => None,
+            EntryValue::Scalar(value) => Some(value.clone()),
+            EntryValue::Array(items) => Some(items.iter().filter_map(Self::to_json).collect()),
+            EntryValue::Table { entries, .. } => {
                 let valid = entries
                     .iter()
                     .filter_map(|(name, entry)| Some((name.clone(), entry.to_json()?)));

@@ -55,10 +55,14 @@ pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>, cancel: &Canc
     faults.set_cancellation(cancel.clone());
     let file = reader::read_file(&table, &mut faults);
     check_related_keys(&file, &mut faults);
+    let patterns = tables::check(&file, &mut faults);
     let skipped_ddl = ddl::skipped_kinds(&file, &mut faults);
-    let spec = deserialize(&file, &skipped_ddl);
-    match &spec {
-        Some(spec) => check_job(&file, spec, !skipped_ddl.is_empty(), &mut faults),
+    let mut spec = deserialize(&file, &skipped_ddl);
+    match &mut spec {
+        Some(spec) => {
+            tables::reuse_compiled(&mut spec.selection, &patterns);
+            check_job(&file, spec, !skipped_ddl.is_empty(), &mut faults);
+        }
         None if faults.is_empty() => {
             let fix = "this is a bug in peer; please report it";
             faults.value_at(
@@ -88,7 +92,6 @@ fn check_related_keys(file: &Entry, faults: &mut FaultList) {
         }
         placement::check(sink, faults);
     }
-    tables::check(file, faults);
     policy::check(file, faults);
 }
 
@@ -176,4 +179,4 @@ fn check_sink_support(file: &Entry, spec: &JobSpec, skips_ddl: bool, faults: &mu
 }
 
 #[cfg(test)]
-mod tests;
+mod file_tests;

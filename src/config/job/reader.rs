@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use toml::de::{DeArray, DeTable, DeValue};
 
 use crate::config::fault_list::{FaultList, Located, Node};
-use crate::config::job::entry::{Content, Entry, Position};
+use crate::config::job::entry::{Entry, EntryOffsets, EntryValue};
 use crate::config::job::formats;
 
 pub(super) fn read_file(file: &DeTable<'_>, faults: &mut FaultList) -> Entry {
@@ -27,7 +27,7 @@ pub(super) fn read_file(file: &DeTable<'_>, faults: &mut FaultList) -> Entry {
 }
 
 /// Reads one value. `fix` is a line that sets the key correctly.
-pub(super) fn read_value(node: &Node<'_>, key: &JobKey, path: &str, fix: &str, faults: &mut FaultList) -> Content {
+pub(super) fn read_value(node: &Node<'_>, key: &JobKey, path: &str, fix: &str, faults: &mut FaultList) -> EntryValue {
     Reader { path, fix, faults }.value(node, key)
 }
 
@@ -50,7 +50,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn value(&mut self, node: &Node<'_>, key: &JobKey) -> Content {
+    fn value(&mut self, node: &Node<'_>, key: &JobKey) -> EntryValue {
         let at = node.span().start;
         for key_type in &key.types {
             let scalar = match (key_type, node.get_ref()) {
@@ -58,13 +58,13 @@ impl Reader<'_> {
                     let kind = table.get("kind").and_then(|kind| kind.get_ref().as_str());
                     return key
                         .table(kind)
-                        .map_or(Content::Invalid, |keys| self.table(table, keys, Some(at)));
+                        .map_or(EntryValue::Invalid, |keys| self.table(table, keys, Some(at)));
                 }
                 (KeyType::Map(item), DeValue::Table(table)) => return self.map(table, item),
                 (KeyType::Array { item, length, is_unique }, DeValue::Array(items)) => {
                     if !length.contains(&items.len()) {
                         self.report_length(at, items.len(), length);
-                        return Content::Invalid;
+                        return EntryValue::Invalid;
                     }
                     return self.array(items, item, *is_unique);
                 }
@@ -87,10 +87,10 @@ impl Reader<'_> {
                     .and_then(|word| self.accept(keywords.contains(&word).then_some(word), text.escape_debug(), at, key)),
                 _ => continue,
             };
-            return scalar.map_or(Content::Invalid, Content::Scalar);
+            return scalar.map_or(EntryValue::Invalid, EntryValue::Scalar);
         }
         self.faults.wrong_type(self.path, node, &expected(key), self.fix);
-        Content::Invalid
+        EntryValue::Invalid
     }
 
     /// Returns `value`, or reports `written` as invalid if there is none.
@@ -119,7 +119,7 @@ impl Reader<'_> {
         }
     }
 
-    fn array(&mut self, items: &DeArray<'_>, key: &JobKey, is_unique: bool) -> Content {
+    fn array(&mut self, items: &DeArray<'_>, key: &JobKey, is_unique: bool) -> EntryValue {
         let mut entries: Vec<Entry> = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let path = format!("{}[{}]", self.path, index + 1);
@@ -132,24 +132,24 @@ impl Reader<'_> {
             }
             entries.push(entry);
         }
-        Content::Array(entries)
+        EntryValue::Array(entries)
     }
 
-    fn map(&mut self, table: &DeTable<'_>, key: &JobKey) -> Content {
+    fn map(&mut self, table: &DeTable<'_>, key: &JobKey) -> EntryValue {
         let mut entries = BTreeMap::new();
         for (name, node) in table {
             let path = self.path_of(name.get_ref());
             let entry = read_entry(node, name.span().start, key, path, self.fix, self.faults);
             entries.insert(name.get_ref().to_string(), entry);
         }
-        Content::Table {
+        EntryValue::Table {
             entries,
             is_complete: true,
         }
     }
 
     /// `at` is the position of the table; `None` for the file itself, and for a required table that it lacks.
-    fn table(&mut self, table: &DeTable<'_>, keys: &KeyTable, at: Option<usize>) -> Content {
+    fn table(&mut self, table: &DeTable<'_>, keys: &KeyTable, at: Option<usize>) -> EntryValue {
         let mut entries = BTreeMap::new();
         for (name, node) in table {
             let name_at = name.span().start;
@@ -168,7 +168,7 @@ impl Reader<'_> {
             let entry = entries.entry(name.clone()).or_insert_with(|| self.missing(name, key, at));
             is_complete &= entry.is_valid();
         }
-        Content::Table { entries, is_complete }
+        EntryValue::Table { entries, is_complete }
     }
 
     /// Reports a missing key. For a missing table, it reports the keys that the table needs.
@@ -184,7 +184,7 @@ impl Reader<'_> {
             .table(&DeTable::new(), keys, None)
         } else {
             self.faults.missing(&path, at, &expected(key), &fix);
-            Content::Invalid
+            EntryValue::Invalid
         };
         Entry::new(path, None, content)
     }
@@ -245,7 +245,7 @@ impl Reader<'_> {
 
 fn read_entry(node: &Node<'_>, key_at: usize, key: &JobKey, path: String, fix: &str, faults: &mut FaultList) -> Entry {
     let content = read_value(node, key, &path, fix, faults);
-    let position = Position {
+    let position = EntryOffsets {
         key: key_at,
         value: node.span().start,
     };

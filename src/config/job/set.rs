@@ -8,7 +8,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 
 use crate::config::fault_list::{FaultList, JOB};
-use crate::config::job::entry::Content;
+use crate::config::job::entry::EntryValue;
 use crate::config::job::reader::{read_value, sample_value};
 
 pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Faults> {
@@ -53,7 +53,7 @@ fn setting(path: &str, text: &str, faults: &mut FaultList) -> Option<Setting> {
     let node = Spanned::new(FaultList::OUTSIDE..FaultList::OUTSIDE, value);
     let fix = format!("{path}={}", sample_value(key).unwrap_or_default());
     match read_value(&node, key, path, &fix, faults) {
-        Content::Scalar(value) => Some(Setting::new(path, value)),
+        EntryValue::Scalar(value) => Some(Setting::new(path, value)),
         _ => None,
     }
 }

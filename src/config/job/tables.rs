@@ -1,8 +1,8 @@
 //! Rules for `[[tables]]` and `[[exclude]]`. Only the source can tell whether the tables and columns exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use peer_replication::scope::selection::{NAME_PATTERNS_MAX, too_many_patterns};
+use peer_replication::scope::selection::{NAME_PATTERNS_MAX, Selection, too_many_patterns};
 use peer_replication::scope::{META_SCHEMA_DEFAULT, NamePattern, ProtectedSchemas, TablePattern};
 use peer_replication::serialization::TextFormat;
 use peer_schema::table::ADDED_TEXT_CHARS;
@@ -11,7 +11,8 @@ use crate::config::fault_list::{FaultList, Located};
 use crate::config::job::entry::Entry;
 use crate::config::job::formats;
 
-pub(super) fn check(file: &Entry, faults: &mut FaultList) {
+/// Returns the valid patterns of all blocks, with their regular expressions compiled.
+pub(super) fn check(file: &Entry, faults: &mut FaultList) -> Vec<TablePattern> {
     let blocks = file.items("tables").iter().chain(file.items("exclude"));
     let names = blocks
         .flat_map(|block| ["schema", "table"].map(|key| block.text(key)))
@@ -22,11 +23,12 @@ pub(super) fn check(file: &Entry, faults: &mut FaultList) {
     if patterns > NAME_PATTERNS_MAX {
         // Refuse the job before compiling any of them.
         faults.add_external(file.key_at("tables"), "tables", too_many_patterns(patterns));
-        return;
+        return Vec::new();
     }
     let meta_schema = file.table("sink").and_then(|sink| sink.text("meta_schema"));
     let protected = ProtectedSchemas::for_job(meta_schema.as_ref().map_or(META_SCHEMA_DEFAULT, |schema| &schema.value));
     let mut listed = BTreeSet::new();
+    let mut compiled = Vec::new();
     for block in file.items("tables") {
         let selected = read_pattern(block, faults);
         if let Some(selected) = &selected {
@@ -38,9 +40,25 @@ pub(super) fn check(file: &Entry, faults: &mut FaultList) {
         for (name, column) in block.table("add").into_iter().flat_map(Entry::entries) {
             check_added_column(name, column, faults);
         }
+        compiled.extend(selected);
     }
-    for block in file.items("exclude") {
-        read_pattern(block, faults);
+    compiled.extend(file.items("exclude").iter().filter_map(|block| read_pattern(block, faults)));
+    compiled
+}
+
+/// Replaces the patterns of a selection with their compiled copies. Compiling takes up to seconds, and the next user of the spec
+/// may run on a thread that must stay responsive.
+pub(super) fn reuse_compiled(selection: &mut Selection, compiled: &[TablePattern]) {
+    let by_text: BTreeMap<String, &TablePattern> = compiled.iter().map(|pattern| (pattern.to_string(), pattern)).collect();
+    for pattern in selection
+        .rules
+        .iter_mut()
+        .map(|rule| &mut rule.which)
+        .chain(&mut selection.excludes)
+    {
+        if let Some(copy) = by_text.get(&pattern.to_string()).filter(|copy| ***copy == *pattern) {
+            pattern.clone_from(copy);
+        }
     }
 }
 

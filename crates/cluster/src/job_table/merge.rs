@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
+use peer_replication::job::document::plain_passwords;
 use peer_replication::job::update_plan::static_fields;
 use peer_replication::job::{JobSpec, skip};
 use peer_replication::serialization::{Extra, canonical_json};
@@ -54,8 +55,8 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
         incarnation: a.incarnation,
         instance: a.instance.clone().min(b.instance.clone()),
         vv,
-        spec: merge_dotted(&a.spec, &a.vv, &b.spec, &b.vv),
-        holds: merge_dotted(&a.holds, &a.vv, &b.holds, &b.vv),
+        spec: merge_dotted(&a.spec, &a.vv, &b.spec, &b.vv, with_passwords),
+        holds: merge_dotted(&a.holds, &a.vv, &b.holds, &b.vv, larger),
         restart: a.restart.max(b.restart),
         history: merge_history(&a.history, &b.history),
         past: merge_past(&a.past, &b.past),
@@ -241,16 +242,17 @@ fn without_live_fields(spec: &Value) -> Value {
 }
 
 /// Keeps an entry if both records have it, or if one has it and the other has not yet seen the event that added it.
-fn merge_dotted<T: Clone + Serialize>(
+fn merge_dotted<T: Clone>(
     a: &BTreeMap<Dot, T>,
     a_seen: &BTreeMap<String, u64>,
     b: &BTreeMap<Dot, T>,
     b_seen: &BTreeMap<String, u64>,
+    break_tie: for<'a> fn(&'a T, &'a T) -> &'a T,
 ) -> BTreeMap<Dot, T> {
     let mut joined = BTreeMap::new();
     for (dot, entry) in a {
         match b.get(dot) {
-            Some(other) => joined.insert(dot.clone(), larger(entry, other).clone()),
+            Some(other) => joined.insert(dot.clone(), break_tie(entry, other).clone()),
             None if !covers(b_seen, dot) => joined.insert(dot.clone(), entry.clone()),
             None => None,
         };
@@ -271,6 +273,19 @@ fn covers(seen: &BTreeMap<String, u64>, dot: &Dot) -> bool {
 /// choose the same entry.
 fn larger<'a, T: Serialize>(a: &'a T, b: &'a T) -> &'a T {
     if canonical_json(a) >= canonical_json(b) { a } else { b }
+}
+
+/// Like [`larger`], but a spec that was restored from a snapshot without passwords loses against its original.
+fn with_passwords<'a>(a: &'a SpecEntry, b: &'a SpecEntry) -> &'a SpecEntry {
+    if a == b {
+        return a;
+    }
+    let passwords = |entry: &SpecEntry| plain_passwords(&mut entry.spec.clone()).len();
+    match passwords(a).cmp(&passwords(b)) {
+        Ordering::Greater => a,
+        Ordering::Less => b,
+        Ordering::Equal => larger(a, b),
+    }
 }
 
 /// Merges two histories and keeps the most recent events, newest first.

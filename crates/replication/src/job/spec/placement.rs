@@ -3,7 +3,9 @@
 //! A condition may use Nomad's short forms, such as `version = ">= 1"`, and is always written back as `operator` and `value`.
 //! `peer_cluster::placement::constraint` defines what the conditions mean.
 
-use schemars::JsonSchema;
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 /// The operators of a constraint.
@@ -45,11 +47,11 @@ pub struct Constraint {
 }
 
 impl JsonSchema for Constraint {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
+    fn schema_name() -> Cow<'static, str> {
         ConditionTable::schema_name()
     }
 
-    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         ConditionTable::json_schema(generator)
     }
 }
@@ -69,31 +71,31 @@ struct ConditionTable {
     operator: Option<String>,
     /// The right operand: a literal or an attribute. An integer or a boolean is read as a string.
     #[schemars(example = &"shanghai")]
-    value: Option<Operand>,
+    value: Option<Scalar>,
     /// Short form of `operator = "regexp"`: the attribute matches this regular expression.
     #[schemars(example = &"^sh-")]
     #[serde(skip_serializing)]
-    regexp: Option<Operand>,
+    regexp: Option<Scalar>,
     /// Short form of `operator = "version"`: the attribute is a version in this range.
     #[schemars(example = &">= 0.1, < 2")]
     #[serde(skip_serializing)]
-    version: Option<Operand>,
+    version: Option<Scalar>,
     /// Short form of `operator = "semver"`: the attribute is a semantic version in this range.
     #[schemars(example = &">= 5.10.0")]
     #[serde(skip_serializing)]
-    semver: Option<Operand>,
+    semver: Option<Scalar>,
     /// Short form of `operator = "set_contains"`: the attribute lists all of these values.
     #[schemars(example = &"ssd,10g")]
     #[serde(skip_serializing)]
-    set_contains: Option<Operand>,
+    set_contains: Option<Scalar>,
     /// Synonym of `set_contains`.
     #[schemars(example = &"ssd,10g")]
     #[serde(skip_serializing)]
-    set_contains_all: Option<Operand>,
+    set_contains_all: Option<Scalar>,
     /// Short form of `operator = "set_contains_any"`: the attribute lists at least one of these values.
     #[schemars(example = &"ssd,nvme")]
     #[serde(skip_serializing)]
-    set_contains_any: Option<Operand>,
+    set_contains_any: Option<Scalar>,
     /// The peer has the attribute.
     #[schemars(extend("examples" = [true]))]
     #[serde(skip_serializing)]
@@ -104,8 +106,9 @@ struct ConditionTable {
     is_not_set: Option<bool>,
     /// The job's two tasks must run on different peers.
     #[schemars(example = true)]
+    #[schemars(extend("x-type" = "boolean"))]
     #[serde(skip_serializing)]
-    distinct_hosts: Option<Operand>,
+    distinct_hosts: Option<Scalar>,
     /// The job's two tasks must run on peers with different values of this attribute. `value` is the number of tasks that may
     /// share a value, 1 by default.
     #[schemars(length(min = 1), example = &"${meta.rack}")]
@@ -115,14 +118,14 @@ struct ConditionTable {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-#[schemars(inline)]
-enum Operand {
+#[schemars(inline, extend("x-type" = "string"))]
+enum Scalar {
     Text(String),
     Integer(i64),
     Boolean(bool),
 }
 
-impl Operand {
+impl Scalar {
     fn into_text(self) -> String {
         match self {
             Self::Text(text) => text,
@@ -137,7 +140,7 @@ impl From<Constraint> for ConditionTable {
         Self {
             attribute: Some(constraint.attribute).filter(|attribute| !attribute.is_empty()),
             operator: Some(constraint.operator),
-            value: (!constraint.value.is_empty()).then_some(Operand::Text(constraint.value)),
+            value: (!constraint.value.is_empty()).then_some(Scalar::Text(constraint.value)),
             ..Self::default()
         }
     }
@@ -145,7 +148,7 @@ impl From<Constraint> for ConditionTable {
 
 impl From<ConditionTable> for Constraint {
     fn from(table: ConditionTable) -> Self {
-        let value = table.value.map(Operand::into_text).unwrap_or_default();
+        let value = table.value.map(Scalar::into_text).unwrap_or_default();
         if let Some(attribute) = table.distinct_property {
             return Self {
                 attribute,
@@ -153,7 +156,7 @@ impl From<ConditionTable> for Constraint {
                 value,
             };
         }
-        let no_operand = |_| Operand::Text(String::new());
+        let no_operand = |_| Scalar::Text(String::new());
         let short_forms = [
             ("regexp", table.regexp),
             ("version", table.version),
@@ -213,6 +216,7 @@ impl Preferences {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "affinity", title = "`[[affinity]]`")]
 #[schemars(extend("propertyNames" = { "not": { "enum": OPERATORS[AFFINITY_OPERATORS.len()..] } }, "x-see" = "placement.md"))]
+#[schemars(transform = limit_operators)]
 pub struct Affinity {
     #[serde(flatten)]
     pub test: Constraint,
@@ -249,6 +253,12 @@ pub struct SpreadTarget {
     /// The share of all tasks. The shares of a spread must not exceed 100 in total.
     #[schemars(range(max = 100), example = 70)]
     pub percent: u32,
+}
+
+fn limit_operators(affinity: &mut Schema) {
+    if let Some(operators) = affinity.pointer_mut("/properties/operator/allOf/0/enum") {
+        *operators = AFFINITY_OPERATORS.into();
+    }
 }
 
 /// As in Nomad.

@@ -54,7 +54,7 @@ enum PasswordSchema {
 #[schemars(rename = "secret", title = "`password = { … }`", extend("x-see" = "../operations/secrets.md"))]
 struct SecretTable {
     /// The name of the secret: 1 to 64 letters, digits, `_` and `-`, beginning with a letter or digit.
-    #[schemars(example = &"orders-src", extend("x-format" = TextFormat::SecretName))]
+    #[schemars(example = &"orders-db", extend("x-format" = TextFormat::SecretName))]
     secret: String,
 }
 
@@ -64,12 +64,13 @@ struct MysqlLogin {
     #[schemars(length(min = 1), example = &"repl")]
     user: String,
     /// The password, or the name of a secret that is stored on the peers.
-    #[schemars(with = "PasswordSchema", extend("examples" = [{ "secret": "orders-src" }], "x-see" = "../operations/secrets.md"))]
+    #[schemars(with = "PasswordSchema", extend("examples" = [{ "secret": "orders-db" }], "x-see" = "../operations/secrets.md"))]
     #[serde(default)]
     password: Secret,
     /// The TLS mode, as in MySQL's `--ssl-mode`. `verify-ca` and `verify-identity` require `ca`. If `certificate` is set, the
     /// mode is `required`.
     #[schemars(extend("x-implied" = "`\"preferred\"`", "x-see" = "../operations/secrets.md"))]
+    #[schemars(example = TlsMode::Required)]
     #[serde(default)]
     tls: TlsMode,
     /// The CA certificates as PEM text, not a file name. Requires `tls` to be `verify-ca` or `verify-identity`.
