@@ -22,8 +22,8 @@ use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, setrlimit};
 use peer_cluster::supervision::PeerStage;
-use peer_flow::login::credentials;
 use peer_flow::metrics::Metrics;
+use peer_mysql::connector::Connector;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -75,7 +75,6 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
     }
     warn_unused_config(flags);
     let config = startup::read_config(mode, flags)?;
-    credentials::set_store(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         CommandError::local(
@@ -153,7 +152,8 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     let metrics =
         Metrics::install().map_err(|error| CommandError::local("metrics", &error.to_string(), "one recorder", "report this"))?;
     let listeners = Listeners::bind(&config).await?;
-    let parts = RunningNode::start(&config, mode, Some(&listeners), &ports).await?;
+    let connector = Connector::new(config.secrets.clone());
+    let parts = RunningNode::start(&config, connector, mode, Some(&listeners), &ports).await?;
     if let Mode::Join { .. } = mode {
         let joined = joining::await_member(&parts.me, &config.seeds).await;
         joined.map_err(CommandError::failed)?;

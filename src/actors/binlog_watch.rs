@@ -227,8 +227,9 @@ impl WatchedJob {
             return Ok(());
         };
         applied.union(&durable);
-        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
-        let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?, &applied).await?;
+        let connector = self.peer.me().connector();
+        credentials::permit_use(&connector.database(&self.source.endpoint), SecretUse::Read)?;
+        let extent = extent::read(&ReplicaSet::of(connector, &self.source).choose().await?, &applied).await?;
         let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
@@ -269,9 +270,9 @@ impl WatchedJob {
     }
 
     async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
-        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let me = self.peer.me();
-        let server = ReplicaSet::of(&self.source).choose().await?;
+        credentials::permit_use(&me.connector().database(&self.source.endpoint), SecretUse::Read)?;
+        let server = ReplicaSet::of(me.connector(), &self.source).choose().await?;
         let log = me.relays().log_of(&self.job);
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.

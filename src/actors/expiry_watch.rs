@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peer_cluster::job_table::JobRecord;
+use peer_mysql::connector::Database;
 use peer_mysql::expiry::login_end_ms;
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::DatabaseSpec;
@@ -38,7 +39,7 @@ pub(crate) async fn run(peer: PeerHandle) {
             }
             let mut answers = Vec::new();
             for server in &servers {
-                let login = logins.expiry_of(server).await;
+                let login = logins.expiry_of(&peer.me().connector().database(server)).await;
                 answers.extend(login.is_known.then_some(login.end_ms));
             }
             // Use the answers that did arrive, so that a standby that is down does not hide the expiry dates of the other
@@ -74,10 +75,10 @@ struct LoginExpiry {
 }
 
 impl ExpiryCache {
-    async fn expiry_of(&mut self, server: &DatabaseSpec) -> LoginExpiry {
+    async fn expiry_of(&mut self, server: &Database) -> LoginExpiry {
         let now = Instant::now();
         self.0.retain(|(_, expiry)| now < expiry.queried_at + QUERY_INTERVAL);
-        if let Some((_, expiry)) = self.0.iter().find(|(known, _)| known == server) {
+        if let Some((_, expiry)) = self.0.iter().find(|(known, _)| known == server.spec()) {
             return *expiry;
         }
         let end = login_end_ms(server)
@@ -88,7 +89,7 @@ impl ExpiryCache {
             is_known: end.is_ok(),
             end_ms: end.ok().flatten(),
         };
-        self.0.push((server.clone(), expiry));
+        self.0.push((server.spec().clone(), expiry));
         expiry
     }
 }

@@ -12,7 +12,6 @@ use peer_cluster::check::guard_context;
 use peer_cluster::membership::member::find;
 use peer_flow::error::FlowError;
 use peer_mysql::credentials;
-use peer_mysql::group_primaries::with_primaries;
 use peer_mysql::stages::{MysqlSource, prerequisites};
 use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobName, NodeId};
@@ -135,7 +134,10 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     let job = JobId::new(request.job, request.incarnation);
     let table = own.jobs().clone();
     let guarded = spec.clone();
-    let guard = Arc::new(move || guard_context(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
+    let guard = Arc::new(move || {
+        let resolve = |job| table.primaries().resolve_job(job);
+        guard_context(&guarded, table.view().records().map(AsRef::as_ref), resolve)
+    });
     let source = MysqlSource {
         relay: spec.source.relay_bytes.map(|_| own.me().relays().log_of(&job)),
         cluster_id: own.me().cluster_id().clone(),
@@ -181,7 +183,7 @@ async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Fa
             "No action needed if the job was just updated.",
         ));
     }
-    credentials::permit(spec, Task::Source).map_err(|error| error.fault())
+    credentials::permit(own.me().connector(), spec, Task::Source).map_err(|error| error.fault())
 }
 
 /// Configures the stream's connection for the link to the sink's datacenter. Returns the rate limit shared by all jobs that send
@@ -258,18 +260,20 @@ async fn handle_request(
             version: env!("CARGO_PKG_VERSION").to_owned(),
         },
         Request::ExamineSource(spec) => {
-            let examined = prerequisites::precheck_source(&spec).await;
+            let examined = prerequisites::precheck_source(own.me().connector(), &spec).await;
             let report = examined.err().map(|error| error.report(own.now_rfc3339()));
             Response::Examined(Json::new(report))
         }
-        Request::PlanTables(spec) => Response::TablesPlanned(Json::new(prerequisites::plan_tables(&spec).await)),
+        Request::PlanTables(spec) => {
+            Response::TablesPlanned(Json::new(prerequisites::plan_tables(own.me().connector(), &spec).await))
+        }
         Request::Retired => unsupported_request(own.name(), "the request is no longer in use"),
         Request::Check(question) => {
             Response::Checked(Json::new(check_request::handle_check(own.me(), question.into_inner()).await))
         }
         Request::InspectTarget { job } => {
             let (record, spec) = privileged::known_job(own, &job).await?;
-            Response::TargetSeen(Json::new(target_state::inspect_locally(&record, &spec).await?))
+            Response::TargetSeen(Json::new(target_state::inspect_locally(own.me(), &record, &spec).await?))
         }
         Request::DigestRows {
             job,

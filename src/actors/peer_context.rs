@@ -12,6 +12,7 @@ use peer_cluster::membership::{SeedContacts, UnreachedSeed};
 use peer_cluster::ownership::FirstSync;
 use peer_flow::disk::{RelayFolder, SpillFolder};
 use peer_flow::sink::VerifyFeeds;
+use peer_mysql::connector::Connector;
 use peer_mysql::sink::TargetServers;
 use peer_mysql::stages::SharedSources;
 use peer_replication::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId};
@@ -51,6 +52,7 @@ pub struct PeerContextArgs {
     pub cluster_id: ClusterId,
     pub endpoint: Endpoint,
     pub membership: Membership,
+    pub connector: Connector,
     /// Whether this process has synchronised its job table with the cluster since it started.
     pub first_sync: watch::Receiver<FirstSync>,
     /// The directory for rows that are spilled from memory to disk.
@@ -81,8 +83,8 @@ impl PeerContext {
     /// Creates the context at peer startup, with names and limits from `config`.
     pub fn new(config: &Config, args: PeerContextArgs) -> Self {
         Self {
-            sources: SharedSources::new(&args.cluster_id),
-            targets: TargetServers::default(),
+            sources: SharedSources::new(args.connector.clone(), &args.cluster_id),
+            targets: TargetServers::new(args.connector.clone()),
             args,
             name: config.name.clone(),
             cluster_name: config.cluster_name.clone(),
@@ -140,6 +142,10 @@ impl PeerContext {
     /// Returns the digest of the cluster's CA.
     pub fn cluster_id(&self) -> &ClusterId {
         &self.args.cluster_id
+    }
+
+    pub fn connector(&self) -> &Connector {
+        &self.args.connector
     }
 
     /// Returns the shared memory budget for enlarging the jobs' flow-control windows.

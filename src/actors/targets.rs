@@ -7,8 +7,10 @@ use async_trait::async_trait;
 use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::error::FlowError;
 use peer_flow::sink::OwnershipStore;
+use peer_kafka::connection::KafkaConnector;
 use peer_kafka::ownership::KafkaOwnership;
 use peer_kafka::target::KafkaTarget;
+use peer_mysql::connector::Connector;
 use peer_mysql::credentials;
 use peer_mysql::error::Error;
 use peer_mysql::preflight::{self, WallClock};
@@ -29,20 +31,24 @@ use crate::actors::sink::task as sink_task;
 
 /// Runs a sink task, see [`sink_task::run`].
 pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: CancellationToken) -> Result<(), FlowError> {
-    credentials::permit(&args.spec, Task::Sink)?;
+    let connector = servers.connector();
+    credentials::permit(connector, &args.spec, Task::Sink)?;
     match args.spec.sink.kind.clone() {
         SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, servers.target(&sink), stop)).await,
-        SinkSpec::Kafka(sink) => Box::pin(sink_task::run::<KafkaTarget>(args, *sink, stop)).await,
+        SinkSpec::Kafka(sink) => {
+            let kafka = KafkaConnector::new(connector.secrets(), &sink);
+            Box::pin(sink_task::run::<KafkaTarget>(args, kafka, stop)).await
+        }
     }
 }
 
 /// Tests a login. Returns the reason if it fails, and `None` if it succeeds.
-pub(crate) async fn try_login(login: ServerLogin) -> Option<ConnectFailure> {
+pub(crate) async fn try_login(connector: &Connector, login: ServerLogin) -> Option<ConnectFailure> {
     match login {
-        ServerLogin::Mysql(database) => preflight::probe(&database).await,
+        ServerLogin::Mysql(database) => preflight::probe(&connector.database(&database)).await,
         ServerLogin::Kafka(sink) if sink.is_stdout => None,
         ServerLogin::Kafka(sink) => {
-            let error = peer_kafka::connection::connect(&sink).await.err()?;
+            let error = KafkaConnector::new(connector.secrets(), &sink).connect().await.err()?;
             Some(ConnectFailure {
                 fault: error.fault(),
                 is_refused: error.disposition() == Disposition::Fatal,
@@ -55,12 +61,12 @@ pub(crate) async fn try_login(login: ServerLogin) -> Option<ConnectFailure> {
 ///
 /// # Errors
 /// The connection to a MySQL server was lost during the check.
-pub(crate) async fn check(question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub(crate) async fn check(connector: &Connector, question: &CheckRequest, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     match &question.spec.sink.kind {
-        SinkSpec::Mysql(sink) => check_target(sink, question, now_us).await,
+        SinkSpec::Mysql(sink) => check_target(connector, sink, question, now_us).await,
         SinkSpec::Kafka(sink) if sink.is_stdout => Ok(CheckReport::default()),
         SinkSpec::Kafka(sink) => Ok(CheckReport {
-            findings: peer_kafka::check::check(sink, question).await,
+            findings: peer_kafka::check::check(&KafkaConnector::new(connector.secrets(), sink), question).await,
             ..CheckReport::default()
         }),
     }
@@ -71,9 +77,9 @@ pub(crate) async fn check(question: &CheckRequest, now_us: WallClock<'_>) -> Res
 ///
 /// # Errors
 /// The same as for `check`.
-pub(crate) async fn writers(question: &CheckRequest) -> Result<CheckReport, Error> {
+pub(crate) async fn writers(connector: &Connector, question: &CheckRequest) -> Result<CheckReport, Error> {
     let writers = match question.spec.sink.kind {
-        SinkSpec::Mysql(_) => preflight::writers(&question.spec, &question.own).await?,
+        SinkSpec::Mysql(_) => preflight::writers(connector, &question.spec, &question.own).await?,
         SinkSpec::Kafka(_) => Vec::new(),
     };
     Ok(CheckReport {
@@ -84,14 +90,20 @@ pub(crate) async fn writers(question: &CheckRequest) -> Result<CheckReport, Erro
 
 /// Access to the fence and progress of jobs on a target of any kind.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TargetOwnership<'a>(pub &'a SinkSpec);
+pub(crate) struct TargetOwnership<'a> {
+    connector: &'a Connector,
+    sink: &'a SinkSpec,
+}
 
 macro_rules! of_kind {
     ($self:ident.$method:ident($argument:ident)) => {{
         $self.permit().map_err(|error| error.fault())?;
-        match $self.0 {
-            SinkSpec::Mysql(sink) => Ownership::new(sink).$method($argument).await.map_err(|error| error.fault()),
-            SinkSpec::Kafka(sink) => KafkaOwnership::new(sink)
+        match $self.sink {
+            SinkSpec::Mysql(sink) => Ownership::new($self.connector, sink)
+                .$method($argument)
+                .await
+                .map_err(|error| error.fault()),
+            SinkSpec::Kafka(sink) => KafkaOwnership::new(KafkaConnector::new($self.connector.secrets(), sink))
                 .$method($argument)
                 .await
                 .map_err(|error| error.fault()),
@@ -99,10 +111,14 @@ macro_rules! of_kind {
     }};
 }
 
-impl TargetOwnership<'_> {
+impl<'a> TargetOwnership<'a> {
+    pub(crate) fn new(connector: &'a Connector, sink: &'a SinkSpec) -> Self {
+        Self { connector, sink }
+    }
+
     /// Like `inspect`, but on a session that this peer's jobs share. Returns `None` if the fence cannot be read.
     pub(crate) async fn inspect_shared(self, servers: &TargetServers, job: &JobId) -> Option<FenceRow> {
-        let SinkSpec::Mysql(sink) = self.0 else {
+        let SinkSpec::Mysql(sink) = self.sink else {
             return self.inspect(job).await.ok()?;
         };
         self.permit().ok()?;
@@ -111,8 +127,8 @@ impl TargetOwnership<'_> {
     }
 
     fn permit(self) -> Result<(), Error> {
-        let target = self.0.endpoint();
-        let meta = self.0.meta_schema();
+        let target = &self.connector.database(self.sink.endpoint());
+        let meta = self.sink.meta_schema();
         match credentials::permit_use(target, SecretUse::Write)? {
             Some(policy) if !policy.schemas().allows_meta(meta) => Err(credentials::forbidden_schema(target, meta)),
             _ => Ok(()),

@@ -9,6 +9,7 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use peer_mysql::connector::Connector;
 use peer_mysql::session::Session;
 use peer_replication::job::StartPoint;
 use peer_replication::job::database::{REDACTED, Secret};
@@ -154,7 +155,7 @@ impl Convert {
             password: password.filter(|text| text != REDACTED),
             ..DatabaseUrl::from_database(&sink.endpoint, self.trust_server.as_slice())
         };
-        let (_, mut target) = login::log_in(&url, "target").await?;
+        let (_, mut target) = login::log_in(&Connector::for_command(), &url, "target").await?;
         let committed = committed_on_target(&mut target, &job.dtle_name).await?;
         tokio::time::sleep(QUIET).await;
         if committed_on_target(&mut target, &job.dtle_name).await? != committed {

@@ -4,6 +4,7 @@
 
 use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
+use peer_mysql::connector::Connector;
 use peer_mysql::login::issued_certificate;
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
@@ -69,9 +70,10 @@ pub(super) fn run(
         }
     }
     command_runtime()?.block_on(async {
+        let connector = Connector::for_command();
         let mut accounts = Vec::new();
         for (side, grants, mut statements) in planned {
-            let account = NewAccount::check(spec, side, grants, options, &store).await?;
+            let account = NewAccount::check(&connector, spec, side, grants, options, &store).await?;
             // No version comment can name the privileges that only older servers need.
             let flavor = account.admin.flavor();
             if options.objects || options.switch && flavor.definer_privileges() == ["SUPER"] {
@@ -107,6 +109,7 @@ pub(super) fn run(
 
 impl<'a> NewAccount<'a> {
     async fn check(
+        connector: &Connector,
         spec: &'a JobSpec,
         (task, side): (Task, &str),
         grants: AccountGrants,
@@ -154,7 +157,7 @@ impl<'a> NewAccount<'a> {
             .clone()
             .or_else(|| login::default_user(&url))
             .or(Some("root".to_owned()));
-        let (login, mut admin) = login::log_in(&url, side).await.map_err(|mut error| {
+        let (login, mut admin) = login::log_in(connector, &url, side).await.map_err(|mut error| {
             let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
             error.faults.push(Fault::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
             error
@@ -198,10 +201,10 @@ impl<'a> NewAccount<'a> {
             let own = DatabaseSpec {
                 user: database.user.clone(),
                 password: Secret::Text(password),
-                ..login
+                ..login.spec().clone()
             };
             let fix = "name another `user` in the job, or store this user's password with `peer secret set`";
-            Session::connect(&own)
+            Session::connect(&connector.database(&own))
                 .await
                 .map_err(|_| {
                     refuse(

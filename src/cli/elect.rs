@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use peer_cluster::election::{CandidateStep, ElectionCandidate, ElectionQueue, LeaseTracker};
 use peer_flow::login::secrets::fingerprint;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::error_fix::PRINT_FINGERPRINT;
 use peer_replication::diagnostic::{ErrorCode, Fault};
@@ -55,7 +56,7 @@ pub(crate) fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, C
     let mut election = Election {
         client,
         elect,
-        database,
+        database: database.map(|(spec, schema)| (Connector::for_command().database(&spec), schema)),
         began: Instant::now(),
         silence: LeaseTracker::default(),
         expired: Vec::new(),
@@ -130,7 +131,7 @@ struct Election<'a> {
     client: &'a Client,
     elect: &'a Elect,
     /// The database and schema that store the election; `None` if the peers store it.
-    database: Option<(DatabaseSpec, String)>,
+    database: Option<(Database, String)>,
     began: Instant,
     silence: LeaseTracker,
     /// The candidates whose time to live had expired at the last answer.

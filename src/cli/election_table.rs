@@ -5,10 +5,10 @@
 //! written only when the token changes; otherwise renewals would have to wait for those programs.
 
 use peer_cluster::election::{CandidateStep, ElectionQueue};
+use peer_mysql::connector::Database;
 use peer_mysql::error::Error;
 use peer_mysql::session::Session;
 use peer_mysql::session_settings::SessionPurpose;
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::quote;
 
 const NAME: &str = "name VARCHAR(64) CHARACTER SET ascii NOT NULL PRIMARY KEY";
@@ -19,7 +19,7 @@ const NO_SUCH_TABLE: Option<u16> = Some(1146);
 /// # Errors
 /// The server is unreachable or rejects a statement, or a transaction of the previous leader still locks its token.
 pub(crate) async fn apply(
-    database: &DatabaseSpec,
+    database: &Database,
     schema: &str,
     election: &str,
     step: &CandidateStep,

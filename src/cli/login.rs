@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use nix::unistd::{User, geteuid};
 use peer_flow::login::secrets;
 use peer_mysql::authentication::Identity;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::local_server::{listens_at, local_addresses};
 use peer_mysql::login::server_certificate;
@@ -32,13 +33,13 @@ const ER_ACCESS_DENIED_NO_PASSWORD: u16 = 1698;
 ///
 /// # Errors
 /// The server is unreachable, presents a different certificate than last time, is not accepted, or refuses the account.
-pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
+pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str) -> Result<(Database, Session), CommandError> {
     if url.uses_socket {
-        return log_in_through_socket(url, side).await;
+        return log_in_through_socket(connector, url, side).await;
     }
     let (user, stored) = stored_account(url, side)?;
     let local = match stored {
-        None if url.chosen_by != ChosenBy::User => passwordless_socket(url, &user).await,
+        None if url.chosen_by != ChosenBy::User => passwordless_socket(connector, url, &user).await,
         _ => None,
     };
     let known = KnownServers::for_user("known_servers");
@@ -100,7 +101,7 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
         socket,
         ..url.clone()
     };
-    let database = database_at(&verified, &user, password);
+    let database = connector.database(&database_at(&verified, &user, password));
     let session = Session::connect(&database)
         .await
         .map_err(|error| login_failure(&error, url, side))?;
@@ -124,7 +125,11 @@ pub(super) async fn log_in(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpe
 
 /// Asks for a password only if the server does not accept the operating system user. It never falls back to TCP, where a different
 /// server may be listening.
-async fn log_in_through_socket(url: &DatabaseUrl, side: &str) -> Result<(DatabaseSpec, Session), CommandError> {
+async fn log_in_through_socket(
+    connector: &Connector,
+    url: &DatabaseUrl,
+    side: &str,
+) -> Result<(Database, Session), CommandError> {
     let system_user = || Some(User::from_uid(geteuid()).ok()??.name);
     let url = &DatabaseUrl {
         socket: Some(url.socket.clone().unwrap_or_else(option_files::socket)),
@@ -133,10 +138,10 @@ async fn log_in_through_socket(url: &DatabaseUrl, side: &str) -> Result<(Databas
     };
     let (user, stored) = stored_account(url, side)?;
     let can_ask = stored.is_none() && io::stdin().is_terminal();
-    let mut database = database_at(url, &user, stored.unwrap_or_default());
+    let mut database = connector.database(&database_at(url, &user, stored.unwrap_or_default()));
     let mut session = Session::connect(&database).await;
     if can_ask && session.as_ref().is_err_and(is_access_denied) {
-        database = database_at(url, &user, ask_password(url, &user, side)?);
+        database = connector.database(&database_at(url, &user, ask_password(url, &user, side)?));
         session = Session::connect(&database).await;
     }
     Ok((database, session.map_err(|error| login_failure(&error, url, side))?))
@@ -149,7 +154,7 @@ struct LocalSocket {
 }
 
 /// Returns this machine's default socket, if it belongs to the server at `url` and `user` needs no password there.
-async fn passwordless_socket(url: &DatabaseUrl, user: &str) -> Option<LocalSocket> {
+async fn passwordless_socket(connector: &Connector, url: &DatabaseUrl, user: &str) -> Option<LocalSocket> {
     let addresses = local_addresses(&url.host).await?;
     let path = option_files::socket();
     let local = DatabaseUrl {
@@ -158,7 +163,8 @@ async fn passwordless_socket(url: &DatabaseUrl, user: &str) -> Option<LocalSocke
         certificate: None,
         ..url.clone()
     };
-    let mut session = Session::connect(&database_at(&local, user, String::new())).await.ok()?;
+    let database = connector.database(&database_at(&local, user, String::new()));
+    let mut session = Session::connect(&database).await.ok()?;
     let is_same_server = listens_at(&mut session, &addresses, url.port).await.unwrap_or(false);
     let identity = session.identity().cloned();
     session.close().await;

@@ -149,7 +149,7 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
 /// Sets `merge = true` on the tables that other DTLE jobs also write. DTLE lets any number of jobs write one table, but `peer`
 /// requires this setting on the later job. The setting restricts `verify` and `TRUNCATE`, so it is added only where needed.
 async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Finding> {
-    let is_neighbour = |other: &JobSpec| other.name != spec.name && share_target(spec, other);
+    let is_neighbour = |other: &JobSpec| other.name != spec.name && share_target(peer.jobs(), spec, other);
     let neighbours: Vec<_> = jobs_of(peer, &spec.name).into_iter().filter(is_neighbour).collect();
     if !neighbours.iter().any(|other| other.imported.is_some()) || spec.sink.as_mysql()?.existing_table == ExistingTable::Drop {
         return None;

@@ -148,7 +148,7 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
     }
     let table = peer.jobs().view();
     let mut neighbors: Vec<JobSpec> = table.records().filter_map(|record| record.job_spec()).collect();
-    neighbors.retain(|other| share_target(spec, other));
+    neighbors.retain(|other| share_target(peer.jobs(), spec, other));
     let (managed, foreign): (Vec<_>, Vec<_>) = neighbors
         .into_iter()
         .partition(|other| caller.covers(&other.name) && !ExistingRows::of(other).may_remain());

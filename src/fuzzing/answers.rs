@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use peer_kafka::client::fuzz_entry::decode_responses;
 use peer_kafka::state::MetaContent;
+use peer_mysql::connector::Connector;
 use peer_mysql::session::Session;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -36,7 +37,7 @@ pub(super) fn server(data: &[u8]) {
             std::future::pending::<std::io::Result<()>>().await
         };
         let asking = async {
-            Session::connect(&database)
+            Session::connect(&Connector::for_command().database(&database))
                 .await?
                 .rows::<(String, String)>("SHOW CREATE TABLE t")
                 .await

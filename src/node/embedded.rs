@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use peer_cluster::access::Caller;
 use peer_cluster::supervision::PeerStage;
-use peer_flow::login::credentials;
 use peer_flow::login::secrets::KnownPassword;
+use peer_mysql::connector::Connector;
 use peer_mysql::verify::comparison::await_applied;
 use peer_replication::check::Checks;
 use peer_replication::diagnostic::Fault;
@@ -40,12 +40,12 @@ pub(crate) struct EmbeddedPeer {
 }
 
 impl EmbeddedPeer {
-    /// Starts the peer. `passwords` are its named secrets, which are never written to disk. The peer logs only if `PEER_LOG` is
-    /// set.
+    /// Starts the peer. `passwords` are its named secrets, which are never written to disk. The peer continues with what
+    /// `connector` has learned about the servers. It logs only if `PEER_LOG` is set.
     ///
     /// # Errors
     /// The temporary folder cannot be written.
-    pub(crate) async fn start(passwords: Vec<(String, KnownPassword)>) -> Result<Self, CommandError> {
+    pub(crate) async fn start(connector: &Connector, passwords: Vec<(String, KnownPassword)>) -> Result<Self, CommandError> {
         let unusable =
             |error: String| CommandError::local("temporary directory", &error, "", "set TMPDIR to a writable directory");
         if std::env::var_os("PEER_LOG").is_some() {
@@ -63,8 +63,8 @@ impl EmbeddedPeer {
         config.is_embedded = true;
         let key = ClusterKey::generate().and_then(|key| key.save(&config.key_file));
         key.map_err(|error| CommandError::failed(error.fault()))?;
-        credentials::set_store(config.secrets.clone().with_passwords(passwords));
-        let parts = RunningNode::start(&config, &Mode::Start, None, &ports()).await?;
+        let connector = connector.with_secrets(config.secrets.clone().with_passwords(passwords));
+        let parts = RunningNode::start(&config, connector, &Mode::Start, None, &ports()).await?;
         parts.supervisor.enter(PeerStage::Serving).await;
         Ok(Self { parts, _folder: folder })
     }
@@ -144,7 +144,7 @@ impl EmbeddedPeer {
     /// Returns whether an earlier run of this job left its progress on the target. Errors are ignored here, because the job's
     /// check reports them.
     pub(crate) async fn has_progress(&self, spec: &JobSpec) -> bool {
-        target_commands::read_fence(&first_incarnation(spec), &spec.sink)
+        target_commands::read_fence(self.parts.me.connector(), &first_incarnation(spec), &spec.sink)
             .await
             .is_ok_and(|fence| fence.is_some())
     }

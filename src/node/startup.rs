@@ -14,6 +14,7 @@ use peer_cluster::record_admission;
 use peer_cluster::supervision::PeerStage;
 use peer_flow::disk::{RelayFolder, SpillFolder};
 use peer_flow::metrics::Metrics;
+use peer_mysql::connector::Connector;
 use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{Generation, NodeId};
 use tokio::net::TcpListener;
@@ -291,6 +292,7 @@ impl RunningNode {
     /// Starts all parts of the peer. `listeners` is `None` for an embedded peer, which only its own process uses.
     pub(super) async fn start(
         config: &Config,
+        connector: Connector,
         mode: &Mode,
         listeners: Option<&Listeners>,
         ports: &Ports,
@@ -349,6 +351,7 @@ impl RunningNode {
             generation,
             cluster_id,
             endpoint,
+            connector,
             spill,
             relays: RelayFolder::new(&config.data_dir, &store.relay_key().map_err(|error| refuse(error.fault()))?),
         };
@@ -497,6 +500,7 @@ fn start_job_table(
         name: me.name().to_owned(),
         store: store.clone(),
         records: loaded.records,
+        primaries: me.connector().primaries().clone(),
         clock: me.clock().clone(),
     })
     .map_err(not_started)?;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use peer_flow::sink::{OwnershipStore, Sink};
+use peer_mysql::connector::Connector;
 use peer_mysql::error::Error;
 use peer_mysql::sink::Target;
 use peer_mysql::sink::ownership::Ownership;
@@ -67,7 +68,10 @@ async fn meta_schema_version_mismatch_is_refused() {
     let acquired = Target::acquire(&unshared(&fixture.sink), fixture.request("b"))
         .await
         .map(drop);
-    let inspected = Ownership::new(&fixture.sink).inspect(&fixture.job).await.map(drop);
+    let inspected = Ownership::new(&Connector::for_command(), &fixture.sink)
+        .inspect(&fixture.job)
+        .await
+        .map(drop);
     for refusal in [acquired, inspected] {
         assert!(
             matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 3")),
@@ -108,7 +112,12 @@ async fn takeover_writes_its_epoch_to_the_progress_row() {
     let new = fixture.acquire("b").await;
     let found = format!("SELECT epoch FROM {}.progress WHERE job <> ''", fixture.schema.meta);
     assert_eq!(servers().target.number(&found).await, new.epoch().0);
-    assert!(Ownership::new(&fixture.sink).fence_out(&fixture.request("c")).await.is_ok());
+    assert!(
+        Ownership::new(&Connector::for_command(), &fixture.sink)
+            .fence_out(&fixture.request("c"))
+            .await
+            .is_ok()
+    );
     assert_eq!(servers().target.number(&found).await, new.epoch().0 + 1, "stop --fence");
 }
 
@@ -360,7 +369,7 @@ async fn only_the_newest_of_racing_owners_commits() {
             ),
         }
     }
-    let newest = Ownership::new(&fixture.sink)
+    let newest = Ownership::new(&Connector::for_command(), &fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -407,7 +416,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
     let mut other_instance = fixture.request("b");
     other_instance.instance = JobInstanceId("2".repeat(32));
     for request in [other_cluster, other_instance] {
-        let purged = Ownership::new(&fixture.sink).purge(&request).await;
+        let purged = Ownership::new(&Connector::for_command(), &fixture.sink).purge(&request).await;
         assert!(matches!(purged, Err(Error::ForeignProgress { .. })), "{purged:?}");
         let error = Target::acquire(&unshared(&fixture.sink), request).await.expect_err("refused");
         let text = error.to_string();
@@ -418,7 +427,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
         );
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
-    let row = Ownership::new(&fixture.sink)
+    let row = Ownership::new(&Connector::for_command(), &fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -442,7 +451,7 @@ async fn released_job_has_no_owner_and_keeps_its_epoch() {
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));
     target.release().await.expect("released");
-    let row = Ownership::new(&fixture.sink)
+    let row = Ownership::new(&Connector::for_command(), &fixture.sink)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -486,21 +495,33 @@ async fn purge_fences_the_owner_and_removes_only_its_job() {
     request.job = other.clone();
     let survivor = Target::acquire(&unshared(&fixture.sink), request).await.expect("acquired");
     assert!(
-        Ownership::new(&fixture.sink)
+        Ownership::new(&Connector::for_command(), &fixture.sink)
             .purge(&fixture.request("b"))
             .await
             .expect("purged")
     );
     assert!(
-        !Ownership::new(&fixture.sink)
+        !Ownership::new(&Connector::for_command(), &fixture.sink)
             .purge(&fixture.request("b"))
             .await
             .expect("nothing left")
     );
     assert!(target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_err());
     assert!(fixture.rows().await.is_empty());
-    assert_eq!(Ownership::new(&fixture.sink).inspect(&fixture.job).await.expect("read"), None);
-    assert!(Ownership::new(&fixture.sink).inspect(&other).await.expect("read").is_some());
+    assert_eq!(
+        Ownership::new(&Connector::for_command(), &fixture.sink)
+            .inspect(&fixture.job)
+            .await
+            .expect("read"),
+        None
+    );
+    assert!(
+        Ownership::new(&Connector::for_command(), &fixture.sink)
+            .inspect(&other)
+            .await
+            .expect("read")
+            .is_some()
+    );
     survivor.close().await;
 }
 
@@ -514,7 +535,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request
     };
     assert_eq!(
-        Ownership::new(&fixture.sink)
+        Ownership::new(&Connector::for_command(), &fixture.sink)
             .earlier_incarnations(&asked(9))
             .await
             .expect("reached"),
@@ -530,7 +551,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
             .close()
             .await;
     }
-    let found = Ownership::new(&fixture.sink)
+    let found = Ownership::new(&Connector::for_command(), &fixture.sink)
         .earlier_incarnations(&asked(7))
         .await
         .expect("reached");
@@ -577,7 +598,7 @@ async fn missing_create_privilege_is_a_fatal_error() {
 #[ignore = "needs MySQL"]
 async fn closed_fence_rejects_owners_unaware_of_the_stop() {
     let fixture = TargetFixture::new("shut").await;
-    let nobody = Ownership::new(&fixture.sink)
+    let nobody = Ownership::new(&Connector::for_command(), &fixture.sink)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached");
@@ -587,7 +608,7 @@ async fn closed_fence_rejects_owners_unaware_of_the_stop() {
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect("applied");
-    let ended = Ownership::new(&fixture.sink)
+    let ended = Ownership::new(&Connector::for_command(), &fixture.sink)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached")
@@ -626,19 +647,22 @@ async fn adoption_keeps_progress_and_fences_the_old_owner() {
     let mut ours = fixture.request("b");
     ours.cluster_id = peer_replication::ids::ClusterId("d".repeat(64));
     ours.instance = JobInstanceId("2".repeat(32));
-    let foreign = Ownership::new(&fixture.sink)
+    let foreign = Ownership::new(&Connector::for_command(), &fixture.sink)
         .fence_out(&ours)
         .await
         .expect_err("not ours to stop");
     assert!(matches!(foreign, Error::ForeignProgress { .. }), "{foreign:?}");
-    let ended = Ownership::new(&fixture.sink)
+    let ended = Ownership::new(&Connector::for_command(), &fixture.sink)
         .adopt(&ours)
         .await
         .expect("reached")
         .expect("a row");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     assert_eq!(
-        Ownership::new(&fixture.sink).adopt(&ours).await.expect("reached"),
+        Ownership::new(&Connector::for_command(), &fixture.sink)
+            .adopt(&ours)
+            .await
+            .expect("reached"),
         None,
         "it is ours now"
     );

@@ -15,9 +15,12 @@ use support::servers::servers;
 use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
 
 use crate::support;
+use crate::support::target::with_connector;
 
 async fn records(fixture: &TargetFixture) -> ConflictList {
-    let mut session = Session::connect(&database(servers().target)).await.expect("connects");
+    let mut session = Session::connect(&with_connector(&database(servers().target)))
+        .await
+        .expect("connects");
     let list = conflict_store::read(&mut session, &Meta::new(&fixture.schema.meta), &fixture.job).await;
     session.close().await;
     list.expect("records")

@@ -11,14 +11,14 @@ use peer_schema::table::SchemaId;
 use tokio::time::timeout;
 
 use crate::support::servers::servers;
-use crate::support::target::{SOURCE_UUID, TargetFixture, database, fold, insert, part};
+use crate::support::target::{SOURCE_UUID, TargetFixture, database, fold, insert, part, with_connector};
 
 const ELSEWHERE: &str = "00000000-0000-0000-0000-000000000002";
 
 /// A reader of what peer and others write to the shared target from now on, to a sink that takes origins.
 async fn reader(fixture: &TargetFixture) -> BinlogReader {
     let endpoint = database(servers().target);
-    let mut session = Session::connect(&endpoint).await.unwrap();
+    let mut session = Session::connect(&with_connector(&endpoint)).await.unwrap();
     let executed: Option<String> = session.first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
     let options = ReaderOptions {
         server_id: 3_300_000_000 + std::process::id(),
@@ -27,7 +27,7 @@ async fn reader(fixture: &TargetFixture) -> BinlogReader {
         heartbeat: Duration::from_secs(1),
     };
     let scope = Scope::new(vec![(SchemaId(0), fixture.table())]);
-    BinlogReader::open(&endpoint, options, scope)
+    BinlogReader::open(&with_connector(&endpoint), options, scope)
         .await
         .unwrap()
         .with_origin_schema(&fixture.schema.meta)

@@ -11,6 +11,7 @@ use support::copy::CopyFixture;
 use support::servers::servers;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 /// Inserts rows, reads them from the stream (the table is told to be copied already) and by a chunk.
 async fn assert_same_images(word: &str, columns: &str, rows: &[&str]) {
@@ -140,7 +141,7 @@ async fn generated_invisible_primary_key_is_used_as_the_key() {
     fixture.write("DROP TABLE {t}").await;
     fixture.write("SET sql_generate_invisible_primary_key = ON").await;
     fixture.write("CREATE TABLE {t} (a INT)").await;
-    let mut session = peer_mysql::session::Session::connect(&fixture.source)
+    let mut session = peer_mysql::session::Session::connect(&with_connector(&fixture.source))
         .await
         .expect("connects");
     let tables = peer_mysql::schema::inspect::tables(&mut session, &[fixture.table.name.clone()])
@@ -155,7 +156,7 @@ async fn generated_invisible_primary_key_is_used_as_the_key() {
 #[ignore = "needs MySQL"]
 async fn table_definition_is_independent_of_sql_mode() {
     let fixture = CopyFixture::new("ansi", "id INT PRIMARY KEY, v TIMESTAMP NULL", &[]).await;
-    let mut session = Session::connect(&fixture.source).await.expect("connects");
+    let mut session = Session::connect(&with_connector(&fixture.source)).await.expect("connects");
     session
         .execute("SET SESSION sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES', sql_quote_show_create = OFF")
         .await

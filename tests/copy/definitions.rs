@@ -10,6 +10,7 @@ use support::schema::TestSchema;
 use support::servers::{Role, start_as};
 
 use crate::support;
+use crate::support::target::with_connector;
 
 /// SHOW BINLOG EVENTS refuses an event larger than max_allowed_packet, which is 64 MiB unless told otherwise.
 #[tokio::test(flavor = "multi_thread")]
@@ -28,7 +29,7 @@ async fn oversized_binlog_events_do_not_break_reading_definitions() {
     let mut spec = parse_job(&JobFile::new("large").text(&schema, &["t"])).unwrap();
     spec.source.endpoint = accounts::endpoint(source, accounts::SOURCE);
     accounts::grant_for_job(&spec);
-    let mut session = Session::connect(&spec.source.endpoint).await.unwrap();
+    let mut session = Session::connect(&with_connector(&spec.source.endpoint)).await.unwrap();
     let mut writer = source.conn().await;
     let files: Vec<mysql_async::Row> = writer.query("SHOW BINARY LOGS").await.unwrap();
     let file: String = files.last().unwrap().get(0).unwrap();

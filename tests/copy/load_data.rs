@@ -15,7 +15,7 @@ use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, mismatch};
 
 use crate::support;
-use crate::support::target::first_progress;
+use crate::support::target::{first_progress, with_connector};
 
 /// A table on the source, made and filled; its copy on the target under way.
 struct LoadFixture {
@@ -36,10 +36,14 @@ impl LoadFixture {
         }
         source.disconnect().await.expect("disconnects");
 
-        let mut session = Session::connect(&database(servers().source)).await.expect("a session");
+        let mut session = Session::connect(&with_connector(&database(servers().source)))
+            .await
+            .expect("a session");
         let name = TableName::new(&fixture.schema.base, "t");
         let tables = inspect::tables(&mut session, &[name]).await.expect("tables");
-        let mut reader = ChunkReader::open(&database(servers().source)).await.expect("a reader");
+        let mut reader = ChunkReader::open(&with_connector(&database(servers().source)))
+            .await
+            .expect("a reader");
         let range = KeyRange { low: None, high: None };
         let ReadOutcome::Rows(read) = reader.read(&tables[0], &range, 1 << 30).await.expect("rows") else {
             panic!("the chunk is void");

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 
@@ -148,7 +149,9 @@ async fn heartbeat_closes_a_chunk_on_an_idle_source() {
 #[ignore = "needs MySQL"]
 async fn chunk_from_a_different_server_is_a_retryable_error() {
     let mut fixture = three_ranges("switch").await;
-    let other = ChunkReader::open(&database(servers().target)).await.expect("connects");
+    let other = ChunkReader::open(&with_connector(&database(servers().target)))
+        .await
+        .expect("connects");
     let error = check_server(other.address(), other.server_uuid(), fixture.chunks.server_uuid()).expect_err("two servers");
     assert_eq!(error.disposition(), Disposition::Retry);
     fixture.discard();
@@ -346,7 +349,7 @@ async fn copy_under_writers(mut fixture: CopyFixture, statements: fn(u64) -> Str
             done = writers.join_next(), if end.is_none() => match done {
                 Some(done) => done.expect("the writer ended well"),
                 None => {
-                    let mut session = Session::connect(&fixture.source).await.expect("connects");
+                    let mut session = Session::connect(&with_connector(&fixture.source)).await.expect("connects");
                     end = Some(heartbeat::read(&mut session, PositionForm::Gtids).await.expect("answers").executed);
                 }
             },
@@ -392,7 +395,7 @@ fn start_stage(
     let (events_out, events) = channel(8 << 20, 1024);
     let (beats_out, beats) = watch::channel(SourceHeartbeat::default());
     let (out, outgoing) = channel(8 << 20, 1024);
-    let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
+    let tasks = ChunkTasks::new(with_connector(&source), reader.server_uuid().to_owned());
     let merging = interleave_stage::run(InterleaveArgs {
         urgency: Default::default(),
         held: peer_replication::resync::HeldChunks::default(),
@@ -400,12 +403,13 @@ fn start_stage(
         catalog: Default::default(),
         unfinished: Default::default(),
         spec: job_spec(),
+        source: with_connector(&source),
         source_uuid: reader.server_uuid().to_owned(),
         copy_from: None,
         tables: Default::default(),
         next_scope: watch::Sender::default().subscribe(),
         interleaver,
-        projector: Projector::new(source.clone(), &[]).expect("no filters"),
+        projector: Projector::new(with_connector(&source), &[]).expect("no filters"),
         minimal: ImageMinimizer::new(&[], watch::channel(MinimalTables::default()).1),
         tasks,
         series: CopySeries::new("snapshot-test"),
@@ -419,7 +423,7 @@ fn start_stage(
     let mut stages = JoinSet::new();
     stages.spawn(async move { format!("merge: {:?}", merging.await) });
     stages.spawn(async move {
-        let mut session = peer_mysql::source::session::connect(&source).await.unwrap();
+        let mut session = peer_mysql::source::session::connect(&with_connector(&source)).await.unwrap();
         loop {
             beats_out.send_replace(heartbeat::read(&mut session, PositionForm::Gtids).await.unwrap());
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;

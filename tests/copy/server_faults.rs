@@ -22,6 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 const ROWS: &str = "(5,0),(10,0),(15,0),(20,0),(25,0)";
@@ -160,7 +161,7 @@ async fn unlogged_cascades_are_detected(server: Server) {
             "CREATE TABLE family.strict_child (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES family.parent (id))",
         ])
         .await;
-    let mut session = Session::connect(&database(server)).await.expect("connects");
+    let mut session = Session::connect(&with_connector(&database(server))).await.expect("connects");
     let name = |table: &str| TableName::new("family", table);
     let names = ["child", "parent", "strict_child"].map(name);
     let tables = inspect::tables(&mut session, &names).await.expect("tables");
@@ -272,7 +273,7 @@ async fn server_change_is_detected_before_a_scan() {
 async fn server_change_is_detected_on_reconnect() {
     let (mut fixture, _proxy) = switched_mid_chunk("switch", "id INT PRIMARY KEY, v TEXT", &["(1, 'x')", "(2, 'y')"]).await;
     let first = fixture.chunks.server_uuid().to_owned();
-    let mut tasks = ChunkTasks::new(fixture.source.clone(), first);
+    let mut tasks = ChunkTasks::new(with_connector(&fixture.source), first);
     fixture.discard();
     tasks.start(&mut fixture.interleaver);
     let error = tasks

@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 /// The longest lock wait that a job may cause, in seconds.
 const WAIT_MAX_SECONDS: u32 = 1;
@@ -203,7 +204,7 @@ async fn run_within(seconds: u32, sql: &str) {
 
 /// What a job finds out about a table.
 async fn definition(name: &TableName) -> TableSchema {
-    let mut session = session::connect(&database(servers().source)).await.unwrap();
+    let mut session = session::connect(&with_connector(&database(servers().source))).await.unwrap();
     let tables = inspect::tables(&mut session, std::slice::from_ref(name)).await;
     tables.unwrap().remove(0)
 }
@@ -244,7 +245,7 @@ async fn rename_during<T>(name: &TableName, reading: impl Future<Output = T>) ->
 
 async fn scan_of(table: &TableSchema) -> ScanRequest {
     let source = database(servers().source);
-    let session = Session::connect(&source).await.unwrap();
+    let session = Session::connect(&with_connector(&source)).await.unwrap();
     scan_request(source, session.server_uuid(), table)
 }
 
@@ -276,7 +277,7 @@ async fn slow_chunk_read_yields_to_a_waiting_statement() {
     let schema = TestSchema::new("slowread").await;
     let name = slow_table(&schema, "id INT PRIMARY KEY").await;
     let table = definition(&name).await;
-    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+    let mut reader = ChunkReader::open(&with_connector(&database(servers().source))).await.unwrap();
     let outcome = rename_during(&name, reader.read(&table, &KeyRange::default(), 1 << 30)).await;
     assert_eq!(outcome.unwrap(), ReadOutcome::TooLarge, "fewer rows are read next time");
 }
@@ -375,7 +376,7 @@ async fn peer_that_stops_reading_results_releases_the_table() {
             &format!("INSERT INTO {table} {rows}"),
         ])
         .await;
-    let mut frozen = session::connect_for_rows(&database(source)).await.unwrap();
+    let mut frozen = session::connect_for_rows(&with_connector(&database(source))).await.unwrap();
     // The first row is taken, the others fill the buffers between the two.
     let unread = frozen.with_timeout(Duration::from_secs(60), "a read", async |conn| {
         conn.query_iter(format!("SELECT v FROM {table}")).await.map(drop)
@@ -398,12 +399,12 @@ async fn oversized_server_response_does_not_exhaust_memory() {
     let source = servers().source;
     let before = peak_mib();
     let rows = "SELECT REPEAT('x', 1048576) FROM information_schema.COLUMNS LIMIT 900";
-    let mut session = Session::connect(&database(source)).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database(source))).await.unwrap();
     let error = session.rows::<String>(rows).await.unwrap_err();
     println!("many rows: {error}");
     let packet = source.number("SELECT @@GLOBAL.max_allowed_packet").await;
     source.run(&["SET GLOBAL max_allowed_packet = 1073741824"]).await;
-    let mut session = Session::connect(&database(source)).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database(source))).await.unwrap();
     source.run(&[&format!("SET GLOBAL max_allowed_packet = {packet}")]).await;
     let error = session.first::<String>("SELECT REPEAT('x', 943718400)").await.unwrap_err();
     println!("one row: {error}");

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::support::log::capture_log;
 use crate::support::servers::{Server, servers};
-use crate::support::target::{TargetFixture, complete, database, insert, submit};
+use crate::support::target::{TargetFixture, complete, database, insert, submit, with_connector};
 use crate::support::wait::until_async;
 
 const LIMIT: ThreadLimit = ThreadLimit(1);
@@ -63,7 +63,7 @@ async fn busy_target_gets_one_transaction_at_a_time() {
 #[ignore = "needs MySQL"]
 async fn copy_pauses_for_a_busy_source() {
     let _load = load(servers().source).await;
-    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+    let mut reader = ChunkReader::open(&with_connector(&database(servers().source))).await.unwrap();
     // A reader does not measure the load during its first interval. The second interval stands for a slow chunk.
     tokio::time::sleep(2 * LOAD_INTERVAL).await;
     let start = Instant::now();

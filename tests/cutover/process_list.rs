@@ -5,7 +5,7 @@ use peer_mysql::error::Error;
 use peer_mysql::session::Session;
 
 use crate::support::servers::{self, Server};
-use crate::support::target::database;
+use crate::support::target::{database, with_connector};
 
 const STATEMENTS: usize = 60;
 
@@ -19,7 +19,7 @@ async fn busy_server(flags: &[&str]) -> Server {
 }
 
 async fn count_statements(server: Server) -> Result<usize, Error> {
-    let mut session = Session::connect(&database(server)).await?;
+    let mut session = Session::connect(&with_connector(&database(server))).await?;
     let processes = activity::all_processes(&mut session).await?;
     Ok(processes
         .iter()

@@ -11,6 +11,7 @@ use support::cluster::TestCluster;
 use support::servers::servers;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -55,7 +56,7 @@ fn read_only_account_gets_the_real_labels_or_an_error() {
         );
         let mut session = cluster
             .runtime
-            .block_on(Session::connect(&accounts::endpoint(server, user)))
+            .block_on(Session::connect(&with_connector(&accounts::endpoint(server, user))))
             .unwrap();
         let settings = "SELECT CONCAT_WS(' ', @@sql_mode, @@time_zone, @@character_set_results, @@collation_connection)";
         let before = cluster.runtime.block_on(session.first::<String>(settings)).unwrap();

@@ -6,7 +6,7 @@ use peer_mysql::session_settings;
 use crate::support::cluster::TestCluster;
 use crate::support::hostile_settings;
 use crate::support::servers::{self, servers};
-use crate::support::target::database;
+use crate::support::target::{database, with_connector};
 
 #[tokio::test]
 #[ignore = "needs MariaDB"]
@@ -20,7 +20,7 @@ async fn every_session_variable_is_set_or_known_to_be_harmless() {
     for series in ["5.7", "8.0", "8.4", "9.7", "mariadb-10.11", "mariadb-11"] {
         let server = servers::start_series(series, series, &[]);
         hostile_settings::apply(server, |_| Some(0)).await;
-        let mut session = Session::connect(&database(server)).await.unwrap();
+        let mut session = Session::connect(&with_connector(&database(server))).await.unwrap();
         let variables: Vec<(String, String)> = session.rows("SHOW SESSION VARIABLES").await.unwrap();
         assert!(variables.len() > 400, "{series}: {variables:?}");
         let value = |name: &str| &variables.iter().find(|(own, _)| own == name).unwrap().1;

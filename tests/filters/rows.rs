@@ -16,6 +16,7 @@ use support::servers::{self, Dialect, Server, servers};
 use support::target::database;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 fn submit(cluster: &TestCluster, name: &str, target: Server, start: &str, filter: &str) {
     submit_with(cluster, name, target, start, filter, &[]);
@@ -454,11 +455,11 @@ async fn table(source: Server, dice: &mut Generator, rows: usize) -> (TableSchem
         .await
         .unwrap();
     conn.disconnect().await.unwrap();
-    let mut session = Session::connect(&database(source)).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database(source))).await.unwrap();
     let name = TableName::new("oracle", "t");
     let table = inspect::tables(&mut session, &[name]).await.unwrap().remove(0);
     session.close().await;
-    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
+    let mut reader = ChunkReader::open(&with_connector(&database(source))).await.unwrap();
     let all = KeyRange { low: None, high: None };
     let ReadOutcome::Rows(read) = reader.read(&table, &all, 64 << 20).await.unwrap() else {
         panic!("the rows were not read")
@@ -499,9 +500,9 @@ async fn assert_evaluator_agrees(source: Server) {
         .unwrap_or(20_261_121);
     let mut dice = Generator(seed);
     let (table, rows) = table(source, &mut dice, ROW_COUNT).await;
-    let mut session = Session::connect(&database(source)).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database(source))).await.unwrap();
     session.configure(SessionPurpose::ReadRows).await.unwrap();
-    let mut oracle = FilterOracle::new(database(source));
+    let mut oracle = FilterOracle::new(with_connector(&database(source)));
     let (mut accepted, mut alone, mut asked, mut stopped) = (0, 0, 0, 0);
     let mut wrong: Vec<String> = Vec::new();
     while accepted < FILTERS {

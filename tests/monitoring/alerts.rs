@@ -16,6 +16,7 @@ use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::receivers::TestReceiver;
+use crate::support::target::with_connector;
 use crate::support::wait::until;
 
 const SECRET: &str = "hush-hush";
@@ -326,7 +327,7 @@ fn certificate_and_password_expiry_are_detected() {
     let days_left = || {
         let end_ms = cluster
             .runtime
-            .block_on(login_end_ms(&accounts::endpoint(cluster.source, &user)))
+            .block_on(login_end_ms(&with_connector(&accounts::endpoint(cluster.source, &user))))
             .unwrap()
             .unwrap();
         (Duration::from_millis(end_ms) - std::time::UNIX_EPOCH.elapsed().unwrap()).as_secs() / 86_400

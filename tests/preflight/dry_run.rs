@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
@@ -15,9 +16,13 @@ use crate::support::servers::{servers, use_pair};
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn facts(spec: &JobSpec) -> SourceFacts {
-    let report = check_source(&CheckRequest::new(CheckPart::Source, spec), &now_us)
-        .await
-        .unwrap();
+    let report = check_source(
+        &Connector::for_command(),
+        &CheckRequest::new(CheckPart::Source, spec),
+        &now_us,
+    )
+    .await
+    .unwrap();
     report.source.unwrap()
 }
 
@@ -26,7 +31,9 @@ async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
         source: Some(source),
         ..CheckRequest::new(CheckPart::Target, spec)
     };
-    check_target(spec.sink.as_mysql().unwrap(), &question, &now_us).await.unwrap()
+    check_target(&Connector::for_command(), spec.sink.as_mysql().unwrap(), &question, &now_us)
+        .await
+        .unwrap()
 }
 
 fn findings_with_code<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {

@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
@@ -183,7 +184,9 @@ impl CheckFixture {
             }),
             ..CheckRequest::new(CheckPart::Source, &spec)
         };
-        let report = check_source(&question, &now_us).await.expect("a look at the source");
+        let report = check_source(&Connector::for_command(), &question, &now_us)
+            .await
+            .expect("a look at the source");
         let mut findings = report.findings;
         let source = report.source.map(|mut facts| {
             (case.facts)(&mut facts);
@@ -193,7 +196,13 @@ impl CheckFixture {
             source,
             ..CheckRequest::new(CheckPart::Target, &spec)
         };
-        let report = check_target(spec.sink.as_mysql().expect("MySQL"), &question, &now_us).await;
+        let report = check_target(
+            &Connector::for_command(),
+            spec.sink.as_mysql().expect("MySQL"),
+            &question,
+            &now_us,
+        )
+        .await;
         findings.extend(report.expect("a look at the target").findings);
         findings
     }

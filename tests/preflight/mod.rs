@@ -15,6 +15,7 @@ mod target_cases;
 mod unsupported_servers;
 
 use peer_cluster::check::cluster;
+use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckPart, CheckRequest, ClockReading};
@@ -120,10 +121,14 @@ async fn all_missing_source_startup_options_are_reported() {
     spec.source.endpoint.port = odd.port;
     // A relay log needs GTIDs.
     spec.source.relay_bytes = Some(1 << 30);
-    let findings = check_source(&CheckRequest::new(CheckPart::Source, &spec), &fixture::now_us)
-        .await
-        .unwrap()
-        .findings;
+    let findings = check_source(
+        &Connector::for_command(),
+        &CheckRequest::new(CheckPart::Source, &spec),
+        &fixture::now_us,
+    )
+    .await
+    .unwrap()
+    .findings;
     for (id, severity) in [
         ("PEER1353", Severity::Fail),
         ("PEER1354", Severity::Fail),
@@ -145,10 +150,14 @@ async fn all_missing_source_startup_options_are_reported() {
     let bad = findings.iter().find(|finding| finding.id == "PEER1354").unwrap();
     odd.run(&fixture::statements(bad.fix.reveal().split(" --").next().unwrap()))
         .await;
-    let findings = check_source(&CheckRequest::new(CheckPart::Source, &spec), &fixture::now_us)
-        .await
-        .unwrap()
-        .findings;
+    let findings = check_source(
+        &Connector::for_command(),
+        &CheckRequest::new(CheckPart::Source, &spec),
+        &fixture::now_us,
+    )
+    .await
+    .unwrap()
+    .findings;
     let bad = |id| {
         findings
             .iter()
@@ -172,9 +181,13 @@ async fn all_missing_source_startup_options_are_reported() {
 async fn clock_skew_is_reported_with_its_direction() {
     let fixture = CheckFixture::new("clock").await;
     let five_s_late = || fixture::now_us() - 5_000_000;
-    let report = check_source(&CheckRequest::new(CheckPart::Source, &fixture.spec), &five_s_late)
-        .await
-        .unwrap();
+    let report = check_source(
+        &Connector::for_command(),
+        &CheckRequest::new(CheckPart::Source, &fixture.spec),
+        &five_s_late,
+    )
+    .await
+    .unwrap();
     let readings = [
         ("sh-1".to_owned(), ClockReading::default()),
         ("the source".to_owned(), report.clock.unwrap()),

@@ -10,6 +10,7 @@ use peer_replication::stream::TransactionSet;
 
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
 use crate::support::servers::servers;
+use crate::support::target::with_connector;
 
 fn finding_with_code<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
     findings
@@ -39,9 +40,13 @@ async fn replica_with_the_same_uuid_or_server_id_is_reported() {
             from: TransactionSet::default(),
             heartbeat: Duration::from_secs(1),
         };
-        let reader = BinlogReader::open(&fixture.spec.source.endpoint, options, Scope::new(Vec::new()))
-            .await
-            .unwrap();
+        let reader = BinlogReader::open(
+            &with_connector(&fixture.spec.source.endpoint),
+            options,
+            Scope::new(Vec::new()),
+        )
+        .await
+        .unwrap();
         let findings = fixture.check(&Case::default()).await;
         drop(reader);
         let found = finding_with_code(&findings, "PEER1832");

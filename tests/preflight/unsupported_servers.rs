@@ -1,5 +1,6 @@
 //! Servers that are not supported: a fake server that says what MariaDB 10.4 and MySQL 5.6 say, and nothing more.
 
+use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
 use peer_replication::check::finding::{Finding, Severity};
@@ -111,11 +112,17 @@ async fn unsupported_server_reports_only_its_version() {
         let port = fake_server(version, has_uuid).await;
         let mut spec = fixture.spec.clone();
         (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (port, port);
-        let source = check_source(&CheckRequest::new(CheckPart::Source, &spec), &now_us)
+        let source = check_source(
+            &Connector::for_command(),
+            &CheckRequest::new(CheckPart::Source, &spec),
+            &now_us,
+        )
+        .await
+        .unwrap();
+        let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckRequest::new(CheckPart::Target, &spec));
+        let target = check_target(&Connector::for_command(), sink, &question, &now_us)
             .await
             .unwrap();
-        let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckRequest::new(CheckPart::Target, &spec));
-        let target = check_target(sink, &question, &now_us).await.unwrap();
         for findings in [source.findings, target.findings] {
             let about_server = |finding: &&Finding| finding.severity == Severity::Fail && finding.id != "PEER1364";
             let bad: Vec<&Finding> = findings.iter().filter(about_server).collect();

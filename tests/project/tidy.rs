@@ -217,7 +217,10 @@ fn only_the_output_module_prints() {
 #[test]
 fn source_sessions_are_opened_with_timeouts() {
     let breaches = violations_in(&sources(), |source, line| {
-        let is_of_source = source.path.starts_with("crates/mysql/src/source/") || line.contains("source.endpoint");
+        let is_of_source = source.path.starts_with("crates/mysql/src/source/")
+            || source.path.starts_with("crates/mysql/src/stages/")
+            || line.contains("source.endpoint")
+            || line.contains("Task::Source");
         let is_plain = is_of_source && source.path != "crates/mysql/src/source/session.rs" && line.contains("Session::connect");
         is_plain.then(|| "`Session::connect`".to_owned()).into_iter().collect()
     });

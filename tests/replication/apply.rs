@@ -22,7 +22,7 @@ use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
 
 use crate::support;
-use crate::support::target::first_progress;
+use crate::support::target::{first_progress, with_connector};
 
 /// Tables on the source, copied to the target.
 struct Mirror {
@@ -38,7 +38,9 @@ impl Mirror {
     async fn new(word: &str, tables: &[&'static str], setup: &[&str]) -> Self {
         let fixture = TargetFixture::new(word).await;
         run_on_source(&fixture, setup).await;
-        let mut session = Session::connect(&database(servers().source)).await.expect("a session");
+        let mut session = Session::connect(&with_connector(&database(servers().source)))
+            .await
+            .expect("a session");
         let name = |table: &&str| TableName::new(&fixture.schema.base, *table);
         let names: Vec<TableName> = tables.iter().map(name).collect();
         let schemas = inspect::tables(&mut session, &names).await.expect("tables");
@@ -53,7 +55,7 @@ impl Mirror {
             )
             .await
             .expect("started");
-        let mut reader = ChunkReader::open(&session_spec()).await.expect("a reader");
+        let mut reader = ChunkReader::open(&with_connector(&session_spec())).await.expect("a reader");
         for (id, schema) in ids.iter().zip(&schemas) {
             let range = KeyRange { low: None, high: None };
             let ReadOutcome::Rows(read) = reader.read(schema, &range, 1 << 30).await.expect("rows") else {
@@ -80,7 +82,7 @@ impl Mirror {
     /// Runs statements on the source and returns their transactions.
     async fn changes(&mut self, statements: &[&str]) -> Vec<TxnPart> {
         run_on_source(&self.fixture, statements).await;
-        let mut session = Session::connect(&session_spec()).await.expect("a session");
+        let mut session = Session::connect(&with_connector(&session_spec())).await.expect("a session");
         let end = executed(&mut session).await;
         let cluster = ClusterId(self.fixture.schema.base.clone());
         let options = ReaderOptions {
@@ -90,7 +92,9 @@ impl Mirror {
             heartbeat: Duration::from_secs(1),
         };
         let scope = Scope::new((0..).map(SchemaId).zip(self.tables.clone()).collect());
-        let mut reader = BinlogReader::open(&session_spec(), options, scope).await.expect("a reader");
+        let mut reader = BinlogReader::open(&with_connector(&session_spec()), options, scope)
+            .await
+            .expect("a reader");
         let mut parts: Vec<TxnPart> = Vec::new();
         while !end.is_subset_of(&self.executed) {
             match reader.next().await.expect("an event") {
@@ -180,7 +184,9 @@ impl Mirror {
 }
 
 async fn row_events_seen() -> u64 {
-    let mut session = Session::connect(&database(servers().target)).await.expect("a session");
+    let mut session = Session::connect(&with_connector(&database(servers().target)))
+        .await
+        .expect("a session");
     let seen: Option<(String, u64)> = session.first("SHOW GLOBAL STATUS LIKE 'Com_binlog'").await.expect("a count");
     seen.expect("one row").1
 }
@@ -566,7 +572,9 @@ async fn collation_equal_keys_are_deleted_before_they_are_inserted() {
 async fn target_with_replica_skip_errors_gets_no_row_events() {
     let careless = support::servers::start("careless", &["--replica-skip-errors=1032,1062"]);
     for (server, is_taken) in [(servers().target, true), (careless, false)] {
-        let mut session = ApplySession::connect(&database(server)).await.expect("a session");
+        let mut session = ApplySession::connect(&with_connector(&database(server)))
+            .await
+            .expect("a session");
         assert_eq!(session.accepts_row_events().await.expect("an answer"), is_taken);
     }
 }
@@ -650,7 +658,9 @@ fn unix_now() -> u64 {
 
 /// The target's newest binlog file and where it ends.
 async fn binlog_end() -> (std::path::PathBuf, usize) {
-    let mut session = Session::connect(&database(servers().target)).await.expect("a session");
+    let mut session = Session::connect(&with_connector(&database(servers().target)))
+        .await
+        .expect("a session");
     let is_old = servers().target.is_before_9().await;
     let words = if is_old {
         "SHOW MASTER STATUS"
@@ -688,7 +698,9 @@ async fn large_transaction_maps_reordered_columns_by_name() {
     mirror
         .apply_large(["INSERT INTO S.o VALUES (1, 2, 3)", "INSERT INTO S.o VALUES (2, 3, 4)"])
         .await;
-    let mut session = Session::connect(&database(servers().target)).await.expect("a session");
+    let mut session = Session::connect(&with_connector(&database(servers().target)))
+        .await
+        .expect("a session");
     let sql = format!("SELECT id, a, b FROM {}.o ORDER BY id", mirror.fixture.schema.base);
     let found: Vec<(i32, i32, i32)> = session.rows(sql).await.expect("rows");
     assert_eq!(found, [(1, 2, 3), (2, 3, 4)]);

@@ -19,6 +19,7 @@ use support::servers::servers;
 use tokio::time::timeout;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 /// Longest wait for anything that must come.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -37,13 +38,13 @@ fn database() -> DatabaseSpec {
 }
 
 async fn executed() -> TransactionSet {
-    let mut session = Session::connect(&database()).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database())).await.unwrap();
     let text: Option<String> = session.first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
     TransactionSet::parse(&text.unwrap()).unwrap()
 }
 
 async fn table_of(schema: &TestSchema, table: &str) -> TableSchema {
-    let mut session = Session::connect(&database()).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database())).await.unwrap();
     let name = TableName::new(&schema.base, table);
     inspect::tables(&mut session, &[name]).await.unwrap().remove(0)
 }
@@ -55,7 +56,7 @@ async fn open(from: TransactionSet, table: TableSchema, id: u32) -> BinlogReader
         from,
         heartbeat: Duration::from_secs(1),
     };
-    BinlogReader::open(&database(), options, Scope::new(vec![(SchemaId(id), table)]))
+    BinlogReader::open(&with_connector(&database()), options, Scope::new(vec![(SchemaId(id), table)]))
         .await
         .unwrap()
 }
@@ -776,7 +777,7 @@ async fn eviction_by_a_duplicate_replica_id_is_retryable() {
 async fn gtid_set_of_another_server_is_refused() {
     let schema = TestSchema::new("alien").await;
     let table = small_table(&schema).await;
-    let mut session = Session::connect(&database()).await.unwrap();
+    let mut session = Session::connect(&with_connector(&database())).await.unwrap();
     let uuid: Option<String> = session.first("SELECT @@server_uuid").await.unwrap();
     let ahead = TransactionSet::parse(&format!("{}:1-9000000000", uuid.unwrap())).unwrap();
     let mut reader = open(ahead, table, 9).await;
@@ -822,14 +823,18 @@ async fn password_login_works_with_and_without_tls() {
             tls_certificate: Some(certificate.clone()),
             ..with("secret")
         };
-        Session::connect(&known).await.unwrap().close().await;
+        Session::connect(&with_connector(&known)).await.unwrap().close().await;
         let scope = || Scope::new(vec![(SchemaId(0), table.clone())]);
-        let mut reader = BinlogReader::open(&with("secret"), options.clone(), scope()).await.unwrap();
+        let mut reader = BinlogReader::open(&with_connector(&with("secret")), options.clone(), scope())
+            .await
+            .unwrap();
         run(&[format!("INSERT INTO {}.t VALUES ({id}, '')", schema.base)]).await;
         let found = transaction(&mut reader, &mut TransactionSet::default()).await.unwrap();
         assert_eq!(found.rows(), 1, "{tls:?}");
         drop(reader);
-        let refused = BinlogReader::open(&with("wrong"), options, scope()).await.unwrap_err();
+        let refused = BinlogReader::open(&with_connector(&with("wrong")), options, scope())
+            .await
+            .unwrap_err();
         // A server that does not know the proof asks for the password itself.
         assert!(matches!(refused, Error::UnprovenServer { .. }), "{tls:?}: {refused}");
     }
@@ -859,7 +864,7 @@ async fn large_event_on_a_slow_link_does_not_time_out() {
         from,
         heartbeat: Duration::from_secs(1),
     };
-    let mut reader = BinlogReader::open(&slow, options, Scope::new(vec![(SchemaId(0), table)]))
+    let mut reader = BinlogReader::open(&with_connector(&slow), options, Scope::new(vec![(SchemaId(0), table)]))
         .await
         .unwrap();
     let began = std::time::Instant::now();

@@ -12,6 +12,7 @@ use peer::transport::rate_limit::RateLimit;
 use peer::transport::stream::{FrameReceiver, FrameSender};
 use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
+use peer_mysql::connector::Connector;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::heartbeat;
@@ -33,6 +34,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 /// A running source flow and the sink's end of its stream.
 struct Subscription {
@@ -58,7 +60,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let cluster_id = ClusterId(format!("{:064}", std::process::id()));
     let source = MysqlSource {
         relay: None,
-        sources: SharedSources::new(&cluster_id),
+        sources: SharedSources::new(Connector::for_command(), &cluster_id),
         guard: Arc::new(Default::default),
         cluster_id,
         spill: SpillFolder::open(support::guard::folder()).expect("a folder"),
@@ -184,7 +186,9 @@ async fn schema_with(word: &str, statements: &[&str]) -> TestSchema {
 
 /// Progress of a job that stands at the present, its copies as given.
 async fn progress_now(spec: &JobSpec, copy: impl Fn(TableName) -> CopyRow) -> Progress {
-    let mut session = Session::connect(&spec.source.endpoint).await.expect("connects");
+    let mut session = Session::connect(&with_connector(&spec.source.endpoint))
+        .await
+        .expect("connects");
     let executed = heartbeat::read(&mut session, PositionForm::Gtids)
         .await
         .expect("answers")
@@ -368,6 +372,7 @@ async fn table_created_during_discovery_is_included() {
     let next = parse_job(&job.text(&schema, &[])).expect("a valid job");
     accounts::grant_for_job(&next);
     let lookup = ScopeLookup::begin(
+        with_connector(&spec.source.endpoint),
         spec.clone(),
         next.scope(),
         progress.tables,

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use crate::support::cluster::TestCluster;
 use crate::support::programs::tool;
 use crate::support::servers::{self, Server, servers};
+use crate::support::target::with_connector;
 use crate::support::{accounts, guard};
 
 /// The owner of a machine with one peer. The source has a table `t` with one row.
@@ -141,14 +142,23 @@ async fn sha256_password_is_sent_only_to_a_verified_server() {
     server
         .run(&[&format!("CREATE USER {user} IDENTIFIED WITH sha256_password BY 'right'")])
         .await;
-    Session::connect(&login(server, &user, "right")).await.unwrap().close().await;
-    let wrong = Session::connect(&login(server, &user, "wrong")).await.unwrap_err();
+    Session::connect(&with_connector(&login(server, &user, "right")))
+        .await
+        .unwrap()
+        .close()
+        .await;
+    let wrong = Session::connect(&with_connector(&login(server, &user, "wrong")))
+        .await
+        .unwrap_err();
     assert_eq!(wrong.server_code(), Some(1045), "{wrong}");
     let unverified = DatabaseSpec {
         tls_certificate: None,
         ..login(server, &user, "right")
     };
-    assert_eq!(Session::connect(&unverified).await.unwrap_err().code(), "PEER2085");
+    assert_eq!(
+        Session::connect(&with_connector(&unverified)).await.unwrap_err().code(),
+        "PEER2085"
+    );
     server.run(&[&format!("DROP USER {user}")]).await;
 }
 

@@ -2,6 +2,7 @@
 //! behind the source's words. Relays and fake servers play the attacker.
 
 use peer_mysql::authentication::Identity;
+use peer_mysql::connector::Connector;
 use peer_mysql::session::Session;
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use support::accounts;
@@ -12,6 +13,7 @@ use support::relay::Relay;
 use support::servers::servers;
 
 use crate::support;
+use crate::support::target::with_connector;
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -93,7 +95,7 @@ async fn unverified_server_does_not_get_the_password() {
         (false, TlsMode::Disabled),
     ] {
         let server = FakeServer::start(has_tls);
-        let refused = Session::connect(&endpoint(server.port, tls))
+        let refused = Session::connect(&with_connector(&endpoint(server.port, tls)))
             .await
             .expect_err("nobody is let in");
         assert!(!received_password(&server), "TLS {has_tls}, {tls:?}: it heard the password");
@@ -110,9 +112,12 @@ async fn unverified_server_does_not_get_the_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_downgrade_is_refused() {
+    let connector = Connector::for_command();
     let server = FakeServer::start(true);
     let database = endpoint(server.port, TlsMode::Preferred);
-    let refused = Session::connect(&database).await.expect_err("nobody is let in");
+    let refused = Session::connect(&connector.database(&database))
+        .await
+        .expect_err("nobody is let in");
     assert_eq!(refused.code(), "PEER2085", "{refused}");
     // Somebody on the way strikes out the offer.
     server.offer_tls(false);
@@ -121,7 +126,9 @@ async fn tls_downgrade_is_refused() {
             password: Secret::Text(password.into()),
             ..database.clone()
         };
-        let refused = Session::connect(&database).await.expect_err("nobody is let in");
+        let refused = Session::connect(&connector.database(&database))
+            .await
+            .expect_err("nobody is let in");
         assert_eq!(refused.code(), "PEER2086", "{refused}");
     }
 }
@@ -137,7 +144,9 @@ async fn server_verified_by_certificate_or_ca_gets_the_password() {
         user: user.clone(),
         ..endpoint(server.port, tls)
     };
-    let refused = Session::connect(&with(TlsMode::Preferred)).await.expect_err("is not proven");
+    let refused = Session::connect(&with_connector(&with(TlsMode::Preferred)))
+        .await
+        .expect_err("is not proven");
     let digits = server.certificate();
     assert!(
         refused.fix().contains(&format!("certificate = \"sha256:{digits}\"")),
@@ -149,11 +158,11 @@ async fn server_verified_by_certificate_or_ca_gets_the_password() {
         tls_certificate: Some(digits.to_owned()),
         ..with(TlsMode::Required)
     };
-    let other = Session::connect(&pinned(&"0".repeat(64)))
+    let other = Session::connect(&with_connector(&pinned(&"0".repeat(64))))
         .await
         .expect_err("another certificate");
     assert_eq!(other.code(), "PEER1310", "{other}");
-    let mut session = Session::connect(&pinned(&digits)).await.expect("is proven");
+    let mut session = Session::connect(&with_connector(&pinned(&digits))).await.expect("is proven");
     assert_eq!(session.identity(), Some(&Identity::Proven));
     // More than a packet of 16 MiB, both ways.
     let long: Option<(u8, String)> = session
@@ -169,7 +178,11 @@ async fn server_verified_by_certificate_or_ca_gets_the_password() {
         tls_ca: Some(ca),
         ..with(TlsMode::VerifyCa)
     };
-    Session::connect(&of_ca).await.expect("is signed by it").close().await;
+    Session::connect(&with_connector(&of_ca))
+        .await
+        .expect("is signed by it")
+        .close()
+        .await;
     server.run(&[&format!("DROP USER {user}")]).await;
 }
 

@@ -26,6 +26,7 @@ use super::accounts;
 use super::job::JobFile;
 use super::schema::TestSchema;
 use super::servers::{Server, servers};
+use super::target::with_connector;
 
 pub const TABLE: SchemaId = SchemaId(0);
 const BYTES_MAX: u64 = 64 << 20;
@@ -151,7 +152,7 @@ impl CopyFixture {
         spec.source.endpoint = accounts::endpoint(server, accounts::SOURCE);
         accounts::grant_for_job(&spec);
         let source = spec.source.endpoint;
-        let mut session = Session::connect(&source).await.expect("connects");
+        let mut session = Session::connect(&with_connector(&source)).await.expect("connects");
         let name = TableName::new(&schema.base, "t");
         let table = inspect::tables(&mut session, &[name])
             .await
@@ -163,9 +164,14 @@ impl CopyFixture {
             .executed;
         let copy = [CopyRow::started(table.name.clone(), None)];
         Self {
-            interleaver: Interleaver::new(&source, std::slice::from_ref(&table), &copy, start.clone().into()),
+            interleaver: Interleaver::new(
+                &with_connector(&source),
+                std::slice::from_ref(&table),
+                &copy,
+                start.clone().into(),
+            ),
             reader: open_reader(&source, &table, start.clone()).await,
-            chunks: ChunkReader::open(&source).await.expect("connects"),
+            chunks: ChunkReader::open(&with_connector(&source)).await.expect("connects"),
             sink: Sink::new(&table, start),
             range: None,
             schema,
@@ -286,7 +292,7 @@ impl CopyFixture {
 
     /// Passes everything that is in the binlog now.
     pub async fn follow(&mut self) {
-        let mut session = Session::connect(&self.source).await.expect("connects");
+        let mut session = Session::connect(&with_connector(&self.source)).await.expect("connects");
         let end = binlog_end(&mut session).await.expect("a position");
         session.close().await;
         while !self.interleaver.is_at_boundary() || !is_at_or_after(self.interleaver.position(), &end) {
@@ -341,7 +347,7 @@ impl CopyFixture {
 /// Returns a scan of the whole table, which first locks out its writers.
 pub fn scan_request(source: DatabaseSpec, source_uuid: &str, table: &TableSchema) -> ScanRequest {
     ScanRequest {
-        source,
+        source: with_connector(&source),
         source_uuid: source_uuid.to_owned(),
         table: table.clone(),
         range: KeyRange::default(),
@@ -360,7 +366,7 @@ pub async fn open_reader(source: &DatabaseSpec, table: &TableSchema, from: Trans
         from,
         heartbeat: Duration::from_secs(1),
     };
-    BinlogReader::open(source, options, Scope::new(vec![(TABLE, table.clone())]))
+    BinlogReader::open(&with_connector(source), options, Scope::new(vec![(TABLE, table.clone())]))
         .await
         .expect("opens the dump")
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::sink::writer::Work;
 use peer_mysql::sink::{Target, TargetServers, TargetSpec};
@@ -31,7 +32,7 @@ pub fn mysql_sink(spec: &JobSpec) -> MysqlSink {
 
 /// Returns a target whose connections are shared with no other owner, as if each owner ran on a peer of its own.
 pub fn unshared(sink: &MysqlSink) -> TargetSpec {
-    TargetServers::default().target(sink)
+    TargetServers::new(Connector::for_command()).target(sink)
 }
 
 /// A login as root, for what is no job's.
@@ -46,6 +47,11 @@ pub fn database(server: Server) -> DatabaseSpec {
         tls_certificate: None,
         ignores_binlog: false,
     }
+}
+
+/// Gives the database a connector of its own, so that no test depends on what another has learned about a port.
+pub fn with_connector(spec: &DatabaseSpec) -> Database {
+    Connector::for_command().database(spec)
 }
 
 /// A job on a target with a table `t(id INT PRIMARY KEY, v INT)`.

@@ -17,17 +17,18 @@ use peer_replication::job::kafka::commands::acl_commands;
 
 use crate::client::cluster::{KafkaClient, TopicFacts};
 use crate::client::error::ClientError;
-use crate::connection::{connect, producer_settings};
+use crate::connection::{KafkaConnector, producer_settings};
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::meta_topic;
 use crate::state::fence::FenceRefusal;
 use crate::topics::{self, RequiredTopic};
 
-pub fn check<'a>(sink: &'a KafkaSink, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Finding>> {
+pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Finding>> {
     Box::pin(async move {
         let mut check = ClusterCheck {
-            sink,
+            connector,
+            sink: connector.sink(),
             question,
             findings: Vec::new(),
         };
@@ -38,6 +39,7 @@ pub fn check<'a>(sink: &'a KafkaSink, question: &'a CheckRequest) -> BoxFuture<'
 }
 
 struct ClusterCheck<'a> {
+    connector: &'a KafkaConnector,
     sink: &'a KafkaSink,
     question: &'a CheckRequest,
     findings: Vec<Finding>,
@@ -47,7 +49,7 @@ impl ClusterCheck<'_> {
     /// Runs all checks. An error stops the run and becomes the last finding.
     async fn run(&mut self) -> Result<(), KafkaError> {
         self.check_login();
-        let client = connect(self.sink).await?;
+        let client = self.connector.connect().await?;
         let found = format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count());
         self.findings.push(Check::new(ErrorCode::KafkaUnreachable, "Kafka").ok(found));
         let encoder = self.check_format();

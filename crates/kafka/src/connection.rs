@@ -2,8 +2,11 @@
 //!
 //! Everything else in this crate gets its clients and producers from here.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use peer_flow::login::credentials::{Credentials, credentials_of};
+use peer_flow::login::secrets::SecretStore;
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use peer_replication::job::kafka::{KafkaSink, SaslMechanism};
 use peer_schema::stable_hash::hex256;
@@ -14,29 +17,50 @@ use crate::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
 use crate::client::producer::ProducerSettings;
 use crate::error::KafkaError;
 
-/// Connects and logs in. The secret is reread on every call.
-///
-/// # Errors
-/// The secret is not bound to these brokers, or no broker accepts the connection.
-pub fn connect(sink: &KafkaSink) -> BoxFuture<'_, Result<KafkaClient, KafkaError>> {
-    Box::pin(async move {
-        let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
-        let credentials = credentials(sink)?;
-        let settings = ClientSettings {
-            brokers: sink.brokers().iter().map(address).collect(),
-            tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
-                ca_pem: tls_ca.clone(),
-                verifies: *tls != TlsMode::Required,
-                identity_pem: credentials.client_identity.clone(),
-            }),
-            login: if user.is_empty() {
-                None
-            } else {
-                Some(login(sink, credentials)?)
-            },
-        };
-        Ok(KafkaClient::connect(settings).await?)
-    })
+/// A job's Kafka sink, and the secrets with which this peer logs in to it.
+#[derive(Clone, Debug)]
+pub struct KafkaConnector {
+    sink: Arc<KafkaSink>,
+    secrets: Arc<SecretStore>,
+}
+
+impl KafkaConnector {
+    pub fn new(secrets: &Arc<SecretStore>, sink: &KafkaSink) -> Self {
+        Self {
+            sink: Arc::new(sink.clone()),
+            secrets: Arc::clone(secrets),
+        }
+    }
+
+    pub(crate) fn sink(&self) -> &KafkaSink {
+        &self.sink
+    }
+
+    /// Connects and logs in. The secret is reread on every call.
+    ///
+    /// # Errors
+    /// The secret is not bound to these brokers, or no broker accepts the connection.
+    pub fn connect(&self) -> BoxFuture<'_, Result<KafkaClient, KafkaError>> {
+        Box::pin(async move {
+            let sink = self.sink();
+            let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
+            let credentials = credentials(&self.secrets, sink)?;
+            let settings = ClientSettings {
+                brokers: sink.brokers().iter().map(address).collect(),
+                tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
+                    ca_pem: tls_ca.clone(),
+                    verifies: *tls != TlsMode::Required,
+                    identity_pem: credentials.client_identity.clone(),
+                }),
+                login: if user.is_empty() {
+                    None
+                } else {
+                    Some(login(sink, credentials)?)
+                },
+            };
+            Ok(KafkaClient::connect(settings).await?)
+        })
+    }
 }
 
 pub(crate) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
@@ -49,10 +73,10 @@ pub(crate) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
 }
 
 /// Returns the password and the client certificate. If they come from a secret, that secret must be bound to every bootstrap broker.
-fn credentials(sink: &KafkaSink) -> Result<Credentials, KafkaError> {
-    let credentials = credentials_of(&sink.endpoint)?;
+fn credentials(secrets: &SecretStore, sink: &KafkaSink) -> Result<Credentials, KafkaError> {
+    let credentials = credentials_of(secrets, &sink.endpoint)?;
     for broker in &sink.other_brokers {
-        credentials_of(&sink.endpoint.at(broker))?;
+        credentials_of(secrets, &sink.endpoint.at(broker))?;
     }
     let is_pinned_ca = sink.endpoint.tls_ca.is_some() && may_receive_password(&sink.endpoint, &credentials);
     if credentials.is_pinned() && !is_pinned_ca {

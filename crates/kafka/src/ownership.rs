@@ -8,10 +8,9 @@ use async_trait::async_trait;
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
 use peer_replication::ids::{JobId, JobInstanceId};
-use peer_replication::job::kafka::KafkaSink;
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 
-use crate::connection::connect;
+use crate::connection::KafkaConnector;
 use crate::error::KafkaError;
 use crate::meta_topic::{self, MetaWriter, now_ms};
 use crate::state::fence::{FenceRecord, FenceRefusal};
@@ -23,22 +22,20 @@ type FenceChange<'a> = &'a (dyn Fn(&FenceRecord) -> Result<Option<FenceRecord>, 
 /// The meta topic of one job.
 #[derive(Clone, Debug)]
 pub struct KafkaOwnership {
-    sink: Box<KafkaSink>,
+    connector: KafkaConnector,
 }
 
 impl KafkaOwnership {
-    pub fn new(sink: &KafkaSink) -> Self {
-        Self {
-            sink: Box::new(sink.clone()),
-        }
+    pub fn new(connector: KafkaConnector) -> Self {
+        Self { connector }
     }
 
     /// Returns the meta topic's fence and content; `None` unless they belong to a job with this name.
     async fn read(&self, job: &JobId) -> Result<Option<(FenceRecord, MetaContent)>, KafkaError> {
-        if self.sink.is_stdout {
+        if self.connector.sink().is_stdout {
             return Ok(None);
         }
-        let content = meta_topic::read(&connect(&self.sink).await?, &self.sink).await?;
+        let content = meta_topic::read(&self.connector.connect().await?, self.connector.sink()).await?;
         Ok(content
             .fence()?
             .filter(|fence| fence.has_progress_of(&job.name))
@@ -70,15 +67,15 @@ impl KafkaOwnership {
             };
             Ok(change(&before)?.map(|after| (before, after)))
         };
-        if self.sink.is_stdout {
+        if self.connector.sink().is_stdout {
             return Ok(None);
         }
-        let client = connect(&self.sink).await?;
-        let seen = meta_topic::read(&client, &self.sink).await?;
+        let client = self.connector.connect().await?;
+        let seen = meta_topic::read(&client, self.connector.sink()).await?;
         if decide(&seen)?.is_none() {
             return Ok(None);
         }
-        let mut writer = MetaWriter::take_over(&client, &self.sink, &seen).await?;
+        let mut writer = MetaWriter::take_over(&client, self.connector.sink(), &seen).await?;
         let Some((before, after)) = decide(writer.content())? else {
             return Ok(None);
         };

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::applier::KafkaApplier;
 use crate::client::cluster::KafkaClient;
 use crate::client::error::ClientError;
-use crate::connection::connect;
+use crate::connection::KafkaConnector;
 use crate::error::KafkaError;
 use crate::meta_topic::MetaWriter;
 use crate::owner::FencedWriter;
@@ -40,30 +40,30 @@ pub struct KafkaTarget {
 
 #[async_trait]
 impl Sink for KafkaTarget {
-    type Spec = KafkaSink;
+    type Spec = KafkaConnector;
     type Ownership = KafkaOwnership;
 
-    fn ownership(spec: &KafkaSink) -> KafkaOwnership {
-        KafkaOwnership::new(spec)
+    fn ownership(connector: &KafkaConnector) -> KafkaOwnership {
+        KafkaOwnership::new(connector.clone())
     }
 
     /// Checks nothing. The topics depend on the source's tables, so they are checked later, once the tables are known and before
     /// anything is written.
-    async fn precheck(_: &KafkaSink, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(_: &KafkaConnector, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         Ok(Vec::new())
     }
 
     /// Never returns. Every request has a timeout and even an idle owner commits, so `apply` fails if the cluster is unreachable.
-    async fn unreachable(_: &KafkaSink, _: &SinkMeter) -> FlowError {
+    async fn unreachable(_: &KafkaConnector, _: &SinkMeter) -> FlowError {
         std::future::pending().await
     }
 
     /// Periodically checks for deleted topics, because the producer silently retries a deleted topic until delivery times out.
-    async fn diagnose(spec: &KafkaSink, _: &JobId, meter: &SinkMeter) -> Infallible {
+    async fn diagnose(connector: &KafkaConnector, _: &JobId, meter: &SinkMeter) -> Infallible {
         loop {
             tokio::time::sleep(DIAGNOSE_INTERVAL).await;
-            let deleted = if meter.is_waiting_for_target() && !spec.is_stdout {
-                deleted_topic(spec).await.ok().flatten()
+            let deleted = if meter.is_waiting_for_target() && !connector.sink().is_stdout {
+                deleted_topic(connector).await.ok().flatten()
             } else {
                 None
             };
@@ -72,8 +72,8 @@ impl Sink for KafkaTarget {
         }
     }
 
-    async fn acquire(spec: &KafkaSink, request: AcquireRequest) -> Result<Self, FlowError> {
-        let sink = spec.clone();
+    async fn acquire(connector: &KafkaConnector, request: AcquireRequest) -> Result<Self, FlowError> {
+        let sink = connector.sink().clone();
         if sink.is_stdout {
             let owner = FencedWriter::from_writer(MetaWriter::for_stdout(), request).await?;
             return Ok(Self {
@@ -82,7 +82,7 @@ impl Sink for KafkaTarget {
                 owner,
             });
         }
-        let client = connect(&sink).await?;
+        let client = connector.connect().await?;
         let owner = pause_if_fenced(FencedWriter::acquire(&client, &sink, request).await).await?;
         Ok(Self {
             sink,
@@ -153,8 +153,9 @@ async fn pause_if_fenced<T>(outcome: Result<T, KafkaError>) -> Result<T, FlowErr
 const DIAGNOSE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a topic that the job has written to and that no longer exists.
-async fn deleted_topic(sink: &KafkaSink) -> Result<Option<String>, KafkaError> {
-    let client = connect(sink).await?;
+async fn deleted_topic(connector: &KafkaConnector) -> Result<Option<String>, KafkaError> {
+    let sink = connector.sink();
+    let client = connector.connect().await?;
     let mut written: Vec<_> = crate::meta_topic::read(&client, sink)
         .await?
         .partitions()

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::database::DatabaseSpec;
 use tokio::time::sleep;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -19,14 +19,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const REFUSED_DELAY: Duration = Duration::from_secs(30);
 
 pub(crate) struct AddressCheck<'a> {
-    database: &'a DatabaseSpec,
+    database: &'a Database,
     lock: String,
     server_uuid: String,
 }
 
 impl<'a> AddressCheck<'a> {
     /// Takes the lock in `session`, which must stay connected while the check runs.
-    pub(crate) async fn begin(session: &mut Session, database: &'a DatabaseSpec) -> Result<Self, Error> {
+    pub(crate) async fn begin(session: &mut Session, database: &'a Database) -> Result<Self, Error> {
         let lock = format!("peer-address-{:016x}", rand::random::<u64>());
         session.get_lock(&lock, Duration::ZERO).await?;
         Ok(Self {

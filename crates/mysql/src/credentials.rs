@@ -1,23 +1,23 @@
 //! Checks that this machine's secrets permit what a job or a request wants to do with them.
 
 use itertools::Itertools;
-use peer_flow::login::credentials::{UnusableSecret, credentials_of, find_secret};
+use peer_flow::login::credentials::{UnusableSecret, find_secret};
 use peer_flow::login::secrets::{self, KnownPassword, SecretError, shell_word};
-use peer_replication::job::database::{DatabaseSpec, Secret};
+use peer_replication::job::database::Secret;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::MaskKeys;
 use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::table::TableSchema;
 
+use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::group_primaries;
 
 /// A shorter key could be guessed from a value and its hash.
 const MASK_KEY_BYTES_MIN: usize = 16;
 
 /// Fails unless this machine's secret may be used for the given side of the job. Call it before acting on a job's definition.
-pub fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
-    let database = spec.database(task);
+pub fn permit(connector: &Connector, spec: &JobSpec, task: Task) -> Result<(), Error> {
+    let database = &connector.database(spec.database(task));
     let forbidden = permit_use(database, SecretUse::of(task))?.and_then(|policy| policy.forbidden_schema(spec, task));
     forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, &schema)))?;
     if task == Task::Source {
@@ -29,7 +29,7 @@ pub fn permit(spec: &JobSpec, task: Task) -> Result<(), Error> {
 }
 
 /// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.
-pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
+pub(crate) fn mask_keys<'a>(source: &Database, tables: impl IntoIterator<Item = &'a TableSchema>) -> Result<MaskKeys, Error> {
     let uses = (tables.into_iter()).flat_map(|table| table.transforms().secrets().map(|name| (name, table.name.schema.as_str())));
     let mut keys = MaskKeys::default();
     for (name, schemas) in uses.into_group_map() {
@@ -49,9 +49,9 @@ pub(crate) fn mask_keys<'a>(source: &DatabaseSpec, tables: impl IntoIterator<Ite
 }
 
 /// Returns a secret that is bound to `source` and may be used as the key of a mask.
-fn mask_key(source: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
-    let source = group_primaries::resolve(source)?;
-    let (reason, is_defined) = match find_secret(&source, name) {
+fn mask_key(source: &Database, name: &str) -> Result<KnownPassword, Error> {
+    let source = source.resolve()?;
+    let (reason, is_defined) = match find_secret(source.connector().secrets(), &source, name) {
         Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => (format!("it allows only {}", known.policy), true),
         Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => {
             (format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"), true)
@@ -74,7 +74,7 @@ fn mask_key(source: &DatabaseSpec, name: &str) -> Result<KnownPassword, Error> {
 }
 
 /// Records in each table the keys with which this peer would hash its values.
-pub(crate) fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+pub(crate) fn record_mask_keys(source: &Database, tables: &mut [TableSchema]) -> Result<(), Error> {
     let keys = mask_keys(source, &*tables)?;
     for table in tables {
         table.mask_fingerprint = keys.fingerprint(table);
@@ -83,18 +83,18 @@ pub(crate) fn record_mask_keys(source: &DatabaseSpec, tables: &mut [TableSchema]
 }
 
 /// Fails unless the secret allows access to these schemas. Use it for schema names that arrive in a request from another peer.
-pub fn permit_schemas<'a>(database: &DatabaseSpec, schemas: impl IntoIterator<Item = &'a str>) -> Result<(), Error> {
-    let allowed = credentials_of(&group_primaries::resolve(database)?)?.schemas;
+pub fn permit_schemas<'a>(database: &Database, schemas: impl IntoIterator<Item = &'a str>) -> Result<(), Error> {
+    let allowed = database.resolve()?.credentials()?.schemas;
     let forbidden = schemas.into_iter().find(|schema| !allowed.allows(schema));
     forbidden.map_or(Ok(()), |schema| Err(forbidden_schema(database, schema)))
 }
 
 /// Returns the secret's policy, or `None` if the password is in the job definition. Fails if the secret does not allow this use.
-pub fn permit_use(database: &DatabaseSpec, wanted: SecretUse) -> Result<Option<SecretPolicy>, Error> {
+pub fn permit_use(database: &Database, wanted: SecretUse) -> Result<Option<SecretPolicy>, Error> {
     let Secret::Named(name) = &database.password else {
         return Ok(None);
     };
-    let policy = find_secret(&group_primaries::resolve(database)?, name)?.policy;
+    let policy = find_secret(database.connector().secrets(), database.resolve()?.spec(), name)?.policy;
     if policy.uses().contains(&wanted) {
         Ok(Some(policy))
     } else {
@@ -102,7 +102,7 @@ pub fn permit_use(database: &DatabaseSpec, wanted: SecretUse) -> Result<Option<S
     }
 }
 
-pub fn forbidden_schema(database: &DatabaseSpec, schema: &str) -> Error {
+pub fn forbidden_schema(database: &Database, schema: &str) -> Error {
     forbidden(
         database,
         format!("the schema `{schema}`"),
@@ -110,12 +110,14 @@ pub fn forbidden_schema(database: &DatabaseSpec, schema: &str) -> Error {
     )
 }
 
-fn forbidden(database: &DatabaseSpec, wanted: String, option: String) -> Error {
+fn forbidden(database: &Database, wanted: String, option: String) -> Error {
     let name = match &database.password {
         Secret::Named(name) => name.clone(),
         Secret::Text(_) | Secret::CommandLine(_) => String::new(),
     };
-    let known = group_primaries::resolve(database).and_then(|database| Ok(find_secret(&database, &name)?));
+    let known = database
+        .resolve()
+        .and_then(|database| Ok(find_secret(database.connector().secrets(), &database, &name)?));
     let allowed = known.map(|known| known.policy.to_string()).unwrap_or_default();
     UnusableSecret::new(
         database,

@@ -12,13 +12,13 @@ use std::time::Duration;
 use mysql_async::{Conn, OptsBuilder};
 use mysql_common::constants::CapabilityFlags;
 use peer_flow::login::credentials::Credentials;
-use peer_replication::job::database::DatabaseSpec;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::authentication::Identity;
+use crate::connector::Database;
 use crate::error::Error;
 use crate::login::{ClientOptions, PendingLogin};
 use crate::packet_socket::{PacketSocket, Socket};
@@ -53,7 +53,7 @@ impl DriverProxy {
 
 /// Connects the driver. The outer `Result` carries errors from `login`, and the inner one carries errors from the driver.
 pub(crate) async fn connect(
-    spec: &DatabaseSpec,
+    spec: &Database,
     credentials: &Credentials,
     options: OptsBuilder,
 ) -> Result<(mysql_async::Result<Conn>, DriverProxy), Error> {
@@ -86,7 +86,7 @@ async fn accept_own(listener: UnixListener) -> std::io::Result<UnixStream> {
     }
 }
 
-async fn start_proxy(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStream) -> Result<DriverProxy, Error> {
+async fn start_proxy(spec: &Database, credentials: &Credentials, driver: UnixStream) -> Result<DriverProxy, Error> {
     let server = PendingLogin::connect(spec, credentials.socket()).await?;
     let mut driver = PacketSocket::new(driver, "the driver".into());
     driver.write(server.greeting()).await?;
@@ -98,7 +98,7 @@ async fn start_proxy(spec: &DatabaseSpec, credentials: &Credentials, driver: Uni
         capabilities: CapabilityFlags::from_bits_truncate(u32::from_le_bytes([a, b, c, d])),
         packet_bytes_max: u32::from_le_bytes([e, f, g, h]),
     };
-    let entered = server.log_in(credentials, terms).await?;
+    let entered = server.log_in(credentials, spec.connector().tls_offers(), terms).await?;
     driver.write(&entered.ok).await?;
     let (is_used, is_over) = oneshot::channel();
     let budget = ResponseBudget::default();

@@ -1,8 +1,9 @@
 //! Finds out when a server's certificate or an account's password expires, if the account is allowed to see that.
 
 use data_encoding::HEXLOWER;
-use peer_replication::job::database::{DatabaseSpec, TlsMode};
+use peer_replication::job::database::TlsMode;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -16,7 +17,7 @@ const PASSWORD_END: &str = "SELECT CAST(UNIX_TIMESTAMP(password_last_changed) \
 ///
 /// # Errors
 /// The server is unreachable or refuses the login.
-pub async fn login_end_ms(database: &DatabaseSpec) -> Result<Option<u64>, Error> {
+pub async fn login_end_ms(database: &Database) -> Result<Option<u64>, Error> {
     let mut session = Session::connect(database).await?;
     let certificate = match database.tls {
         TlsMode::Disabled => None,

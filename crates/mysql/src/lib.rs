@@ -14,6 +14,7 @@
 //! | views, programs and accounts for `peer copy` and `peer switch` | [`objects`] |
 //!
 //! All of them use a [`session::Session`]: one connection that is never reconnected, on which every call has a time limit.
+//! A [`connector::Connector`] has what all logins of a peer share.
 //! [`flavor`] has the differences between servers, and [`error::Error`] says how to react to each failure.
 //!
 //! The large entry points return boxed futures, because an `async fn` is compiled in each crate that awaits it.
@@ -24,6 +25,7 @@ pub mod activity;
 mod address_check;
 pub mod authentication;
 mod canonical;
+pub mod connector;
 pub mod credentials;
 pub mod cutover;
 mod driver_proxy;

@@ -23,7 +23,8 @@ use tokio::time::timeout;
 use crate::authentication::{Authentication, Identity};
 use crate::error::Error;
 use crate::packet_socket::PacketSocket;
-use crate::{tls, unix_socket};
+use crate::tls::{self, TlsOffers};
+use crate::unix_socket;
 
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 const COLLATION: u8 = 45;
@@ -70,7 +71,12 @@ impl<'a> PendingLogin<'a> {
     }
 
     /// Switches to TLS, authenticates, and waits until the login is accepted.
-    pub(crate) async fn log_in(self, credentials: &Credentials, terms: ClientOptions) -> Result<LoggedIn, Error> {
+    pub(crate) async fn log_in(
+        self,
+        credentials: &Credentials,
+        offers: &TlsOffers,
+        terms: ClientOptions,
+    ) -> Result<LoggedIn, Error> {
         let Self {
             spec,
             mut packets,
@@ -83,7 +89,7 @@ impl<'a> PendingLogin<'a> {
         capabilities.remove(CapabilityFlags::CLIENT_SSL);
         let mut chain = Vec::new();
         let is_offered = offered.contains(CapabilityFlags::CLIENT_SSL);
-        if credentials.trust.checks_certificate() && is_offered || tls::is_used(spec, &address, is_offered)? {
+        if credentials.trust.checks_certificate() && is_offered || offers.is_used(spec, &address, is_offered)? {
             capabilities.insert(CapabilityFlags::CLIENT_SSL);
             let client = tls::client(spec, credentials.client_identity.as_deref())?;
             let request = SslRequest::new(capabilities, terms.packet_bytes_max, COLLATION);

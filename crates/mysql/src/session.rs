@@ -15,9 +15,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, OptsBuilder, Row, Value};
-use peer_flow::login::credentials::{Credentials, credentials_of};
+use peer_flow::login::credentials::Credentials;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::stream::Origin;
 use peer_schema::quote;
@@ -27,11 +26,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::authentication::Identity;
+use crate::connector::{Connector, Database};
 use crate::driver_proxy::{self, DriverProxy};
 use crate::error::Error;
 use crate::flavor::hosting::{self, Hosting};
 use crate::flavor::{Flavor, SUPPORTED};
-use crate::group_primaries;
 use crate::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
@@ -55,6 +54,7 @@ const PING_INTERVAL: Duration = Duration::from_millis(500);
 const DEFINING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
 pub struct Session {
+    connector: Connector,
     driver: Arc<Mutex<Driver>>,
     /// See `keep_alive`.
     pinging: Option<AbortOnDropHandle<()>>,
@@ -97,21 +97,22 @@ impl std::fmt::Debug for Session {
 impl Session {
     /// Connects, identifies the server and applies the baseline of `session_settings`.
     /// A response or statement larger than `RESPONSE_BYTES_MAX` closes the connection.
-    pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
+    pub fn connect(spec: &Database) -> BoxFuture<'_, Result<Self, Error>> {
         Self::connect_with(spec, RESPONSE_BYTES_MAX).boxed()
     }
 
     /// Like `connect`, but for rows of user tables, each of which may be as large as MySQL allows.
-    pub(crate) fn connect_for_rows(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
+    pub(crate) fn connect_for_rows(spec: &Database) -> BoxFuture<'_, Result<Self, Error>> {
         Self::connect_with(spec, PACKET_BYTES_MAX).boxed()
     }
 
-    async fn connect_with(spec: &DatabaseSpec, packet_bytes_max: usize) -> Result<Self, Error> {
-        let spec = &group_primaries::resolve(spec)?;
+    async fn connect_with(spec: &Database, packet_bytes_max: usize) -> Result<Self, Error> {
+        let spec = &spec.resolve()?;
         let address = format!("{}:{}", spec.host, spec.port);
-        let credentials = credentials_of(spec)?;
+        let credentials = spec.credentials()?;
         let (conn, proxy) = open(spec, &credentials, &address, packet_bytes_max).await?;
         let mut session = Self {
+            connector: spec.connector().clone(),
             connection_id: conn.id(),
             driver: Arc::new(Mutex::new(Driver { conn, was_used: true })),
             pinging: None,
@@ -230,6 +231,11 @@ impl Session {
         self.execute(self.flavor.session_settings(assignments)).await.map(drop)
     }
 
+    /// Returns the connector that opened this session.
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
     pub fn flavor(&self) -> Flavor {
         self.flavor
     }
@@ -262,9 +268,9 @@ impl Session {
         &self.allowed_schemas
     }
 
-    /// Rereads which schemas the secret allows, as a new login would. `spec` is the endpoint of this session.
-    pub(crate) fn reread_secret(&mut self, spec: &DatabaseSpec) -> Result<(), Error> {
-        self.allowed_schemas = credentials_of(&group_primaries::resolve(spec)?)?.schemas;
+    /// Rereads which schemas the secret allows, as a new login would. `spec` is the database of this session.
+    pub(crate) fn reread_secret(&mut self, spec: &Database) -> Result<(), Error> {
+        self.allowed_schemas = spec.resolve()?.credentials()?.schemas;
         Ok(())
     }
 
@@ -547,7 +553,7 @@ fn row_bytes(row: &Row) -> usize {
 /// Opens the connection. It always goes through `login`, even without a password. On a direct connection the driver would drain
 /// an abandoned result in the background, and the user's table would stay locked meanwhile.
 async fn open(
-    spec: &DatabaseSpec,
+    spec: &Database,
     credentials: &Credentials,
     address: &str,
     packet_bytes_max: usize,
@@ -611,7 +617,7 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
 #[cfg(test)]
 mod tests {
     use peer_replication::diagnostic::Disposition;
-    use peer_replication::job::database::{Secret, TlsMode};
+    use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 
     use super::*;
 
@@ -633,7 +639,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         drop(listener);
-        let error = Session::connect(&spec(port)).await.unwrap_err();
+        let error = Session::connect(&Connector::for_command().database(&spec(port)))
+            .await
+            .unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
         assert_eq!(error.disposition(), Disposition::Unavailable);
     }

@@ -17,23 +17,27 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use crate::error::Error;
 
-/// The address of each server that has offered TLS to this process. It grows by one entry per database that a job uses.
-static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// The address of each server that has offered TLS to this peer. It grows by one entry per database that a job uses. Clones share
+/// the entries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TlsOffers(Arc<Mutex<BTreeSet<String>>>);
 
-/// Decides whether a connection switches to TLS. `preferred` allows an unencrypted connection only if the server has never
-/// offered TLS to this process. Otherwise an attacker could strip the offer and read all later traffic.
-pub(crate) fn is_used(spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
-    let address = address.to_owned();
-    let mut offered = OFFERED.lock();
-    match spec.tls {
-        TlsMode::Disabled => Ok(false),
-        _ if is_offered => {
-            offered.insert(address);
-            Ok(true)
+impl TlsOffers {
+    /// Decides whether a connection switches to TLS. `preferred` allows an unencrypted connection only if the server has never
+    /// offered TLS to this peer. Otherwise an attacker could strip the offer and read all later traffic.
+    pub(crate) fn is_used(&self, spec: &DatabaseSpec, address: &str, is_offered: bool) -> Result<bool, Error> {
+        let address = address.to_owned();
+        let mut offered = self.0.lock();
+        match spec.tls {
+            TlsMode::Disabled => Ok(false),
+            _ if is_offered => {
+                offered.insert(address);
+                Ok(true)
+            }
+            TlsMode::Preferred if !offered.contains(&address) => Ok(false),
+            TlsMode::Preferred => Err(Error::TlsWithdrawn { address }),
+            _ => Err(Error::TlsNotOffered { address }),
         }
-        TlsMode::Preferred if !offered.contains(&address) => Ok(false),
-        TlsMode::Preferred => Err(Error::TlsWithdrawn { address }),
-        _ => Err(Error::TlsNotOffered { address }),
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
     };
     let reopening = async {
         if !cutover.options.wait_for_quiet {
-            publish(closed_source::reopened(&spec, cutover.uses_offline_mode).await).await;
+            publish(closed_source::reopened(peer.me().connector(), &spec, cutover.uses_offline_mode).await).await;
         }
     };
     let writing = async {
@@ -68,7 +68,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
             HEARTBEAT,
         );
         loop {
-            match closed_source::foreign_write(&spec, &cutover.source, &mut reader).await {
+            match closed_source::foreign_write(peer.me().connector(), &spec, &cutover.source, &mut reader).await {
                 Ok(breach) => return publish(breach).await,
                 Err(error) => debug!(job = %record.name, %error, "cannot monitor the old source"),
             }

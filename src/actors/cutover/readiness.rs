@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use peer_cluster::cutover::{Cutover, CutoverOptions, switch_refused};
-use peer_mysql::group_primaries::with_primaries;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
 use peer_replication::cutover::{
@@ -477,7 +476,7 @@ impl Readiness<'_> {
             .records()
             .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record))
         {
-            let Some(other) = record.job_spec().map(with_primaries) else {
+            let Some(other) = record.job_spec().map(|other| self.peer.jobs().primaries().resolve_job(other)) else {
                 continue;
             };
             let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));

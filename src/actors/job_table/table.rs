@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use peer_cluster::job_table::{JobRecord, RegisterWrite};
 use peer_cluster::record_admission;
-use peer_mysql::group_primaries;
+use peer_mysql::group_primaries::GroupPrimaries;
 use peer_replication::ids::{JobName, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -52,6 +52,8 @@ pub struct JobTableArgs {
     pub store: Arc<Store>,
     /// The records loaded from disk at startup.
     pub records: Vec<JobRecord>,
+    /// Receives the database groups whenever the table changes.
+    pub primaries: GroupPrimaries,
     pub clock: Clock,
 }
 
@@ -63,6 +65,7 @@ pub struct JobTable {
     background: BackgroundWrites,
     /// A weak sender, so that the broadcast task stops with the writer even if readers still hold the table.
     changed: mpsc::WeakSender<ChangedJob>,
+    primaries: GroupPrimaries,
     author: String,
     clock: Clock,
 }
@@ -74,7 +77,7 @@ impl JobTable {
     /// The writer thread could not be spawned.
     pub fn start(args: JobTableArgs) -> io::Result<(Self, mpsc::Receiver<ChangedJob>)> {
         let (view, seen) = watch::channel(Arc::new(TableView::new(args.records)));
-        group_primaries::publish(seen.borrow().primaries());
+        args.primaries.publish(seen.borrow().primaries());
         let (requests, queue) = sync_channel(QUEUED_REQUESTS_MAX);
         let (changed, to_push) = mpsc::channel(CHANGED_MAX);
         let table = Self {
@@ -82,12 +85,14 @@ impl JobTable {
             requests,
             background: BackgroundWrites::default(),
             changed: changed.downgrade(),
+            primaries: args.primaries.clone(),
             author: args.name,
             clock: args.clock,
         };
         let writer = JobTableWriter {
             actor: format!("{}.{:08x}", args.node, rand::random::<u32>()),
             store: args.store,
+            primaries: args.primaries,
             view,
             changed,
             background: table.background.clone(),
@@ -96,6 +101,10 @@ impl JobTable {
             .name("job-table".into())
             .spawn(move || writer.run(&queue))?;
         Ok((table, to_push))
+    }
+
+    pub(crate) fn primaries(&self) -> &GroupPrimaries {
+        &self.primaries
     }
 
     /// Returns a handle to the same table that records `author` as the author of its changes.
@@ -283,6 +292,7 @@ mod tests {
         let (requests, queue) = sync_channel(QUEUED_REQUESTS_MAX);
         let (changed, _to_push) = mpsc::channel(1);
         let table = JobTable {
+            primaries: GroupPrimaries::default(),
             view: seen.clone(),
             requests,
             background: BackgroundWrites::default(),
@@ -291,6 +301,7 @@ mod tests {
             clock: Clock::new(|| std::time::UNIX_EPOCH),
         };
         let writer = JobTableWriter {
+            primaries: GroupPrimaries::default(),
             actor: "me".into(),
             store: store(&folder),
             view,
@@ -321,6 +332,7 @@ mod tests {
             name: "me".into(),
             store: Arc::clone(&store),
             records: vec![record(1)],
+            primaries: GroupPrimaries::default(),
             clock: Clock::new(|| std::time::UNIX_EPOCH),
         })
         .expect("starts");

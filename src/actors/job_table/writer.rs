@@ -20,7 +20,7 @@ use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResu
 use peer_cluster::job_table::{Cause, Claim, HoldKind, JobRecord, Move, Register, RegisterWrite};
 use peer_cluster::mirror::mirror;
 use peer_flow::disk::StoreError;
-use peer_mysql::group_primaries;
+use peer_mysql::group_primaries::GroupPrimaries;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, JobInstanceId, JobName};
 use peer_replication::job::{ChosenPeer, Setting, Task};
@@ -128,6 +128,7 @@ pub(crate) struct JobTableWriter {
     /// The id that identifies this peer in the version identifiers ("dots") of its changes.
     pub actor: String,
     pub store: Arc<Store>,
+    pub primaries: GroupPrimaries,
     /// Publishes a new snapshot after each durable write.
     pub view: watch::Sender<Arc<TableView>>,
     /// Queue of jobs changed by background writes, to be pushed to other peers. If it is full, the table exchange delivers the
@@ -194,7 +195,7 @@ impl JobTableWriter {
             Ok(()) if !batch.changed.is_empty() => {
                 // Publish the primaries of the database groups before the snapshot, so that a task started by this change
                 // connects to the new primary.
-                group_primaries::publish(batch.view.primaries());
+                self.primaries.publish(batch.view.primaries());
                 Arc::make_mut(&mut batch.view).set_stale(false);
                 self.view.send_replace(batch.view);
             }
@@ -423,6 +424,7 @@ mod tests {
         let (view, mut shown) = watch::channel(Arc::new(TableView::default()));
         let (changed, mut pushed) = mpsc::channel(8);
         let writer = JobTableWriter {
+            primaries: GroupPrimaries::default(),
             actor: "me".into(),
             store: Arc::clone(&store),
             view,

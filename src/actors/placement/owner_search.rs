@@ -67,7 +67,7 @@ async fn ping_owner(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration>
 /// Checks whether another owner of this job has just committed or sent a heartbeat. An owner from another cluster or job instance
 /// is ignored here, because acquiring the fence will fail with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
-    let row = TargetOwnership(search.sink.as_ref()?)
+    let row = TargetOwnership::new(me.connector(), search.sink.as_ref()?)
         .inspect_shared(me.targets(), &search.job)
         .await?;
     let is_same_job = row.cluster_id == *me.cluster_id() && search.instance.as_ref() == Some(&row.instance);

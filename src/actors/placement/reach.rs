@@ -14,6 +14,7 @@ use peer_cluster::placement::reach::{self, PROBE_TIMEOUT, ReachabilityTable, Ser
 use peer_flow::join::unwrap_join;
 use peer_flow::login::credentials;
 use peer_flow::timer::ticker;
+use peer_mysql::connector::Connector;
 use peer_replication::ids::JobName;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -108,8 +109,9 @@ impl Prober {
                 },
             }
             while let Some((address, database)) = self.reach.next(self.me.clock().now()) {
+                let connector = self.me.connector().clone();
                 tries.spawn(async move {
-                    let is_open = can_log_in(&address, database).await;
+                    let is_open = can_log_in(&connector, &address, database).await;
                     (address, is_open)
                 });
             }
@@ -134,7 +136,8 @@ impl Prober {
     }
 
     async fn publish_secrets(&self) {
-        let secrets = unwrap_join(spawn_blocking(credentials::inventory).await);
+        let store = Arc::clone(self.me.connector().secrets());
+        let secrets = unwrap_join(spawn_blocking(move || credentials::inventory(&store)).await);
         self.me.publish(&Fact::Secrets(secrets));
     }
 
@@ -155,8 +158,8 @@ fn probe_targets(record: &JobRecord) -> Vec<(String, ServerLogin)> {
     }
 }
 
-async fn can_log_in(address: &str, login: ServerLogin) -> bool {
-    match timeout(PROBE_TIMEOUT, targets::try_login(login)).await {
+async fn can_log_in(connector: &Connector, address: &str, login: ServerLogin) -> bool {
+    match timeout(PROBE_TIMEOUT, targets::try_login(connector, login)).await {
         Ok(None) => true,
         Ok(Some(lost)) => {
             debug!(%address, error = %lost.fault.found, "cannot reach a database that a job refers to");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, select_ok};
 use peer_cluster::placement::ranking::{Outcome, rank};
 use peer_cluster::placement::reach::ServerLogin;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::{credentials, login, preflight};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
 use peer_replication::ids::NodeId;
@@ -34,6 +35,7 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
     let received_us = me.clock().wall_us();
     let clock = me.clock().clone();
     let now_us = move || clock.wall_us();
+    let connector = me.connector();
     let spec = &question.spec;
     let task = if question.part == CheckPart::Source {
         Task::Source
@@ -41,13 +43,15 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
         Task::Sink
     };
     let inspected = match question.part {
-        CheckPart::Source | CheckPart::Target | CheckPart::Writers if let Err(error) = credentials::permit(spec, task) => {
+        CheckPart::Source | CheckPart::Target | CheckPart::Writers
+            if let Err(error) = credentials::permit(connector, spec, task) =>
+        {
             Err(error)
         }
-        CheckPart::Reach => Ok(check_reachability(spec).await),
-        CheckPart::Source => preflight::check_source(&question, &now_us).await,
-        CheckPart::Target => targets::check(&question, &now_us).await,
-        CheckPart::Writers => targets::writers(&question).await,
+        CheckPart::Reach => Ok(check_reachability(connector, spec).await),
+        CheckPart::Source => preflight::check_source(connector, &question, &now_us).await,
+        CheckPart::Target => targets::check(connector, &question, &now_us).await,
+        CheckPart::Writers => targets::writers(connector, &question).await,
         CheckPart::Certificate(task) => {
             let DatabaseSpec { host, port, .. } = spec.database(task);
             login::server_certificate(host, *port).await.map(|certificate| CheckReport {
@@ -70,14 +74,19 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
     report
 }
 
-async fn check_reachability(spec: &JobSpec) -> CheckReport {
-    let sources = spec.source.servers();
+async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckReport {
+    let sources: Vec<Database> = spec
+        .source
+        .servers()
+        .iter()
+        .map(|server| connector.database(server))
+        .collect();
     let (sources_lost, target_lost) = tokio::join!(
         join_all(sources.iter().map(preflight::probe)),
-        targets::try_login(ServerLogin::from_sink(&spec.sink))
+        targets::try_login(connector, ServerLogin::from_sink(&spec.sink))
     );
     let forbidden = |task| {
-        credentials::permit(spec, task).err().map(|error| ConnectFailure {
+        credentials::permit(connector, spec, task).err().map(|error| ConnectFailure {
             fault: error.fault(),
             is_refused: true,
         })

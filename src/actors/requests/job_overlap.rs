@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use peer_cluster::check::{guard_context, other_job};
 use peer_cluster::job_table::{JobRecord, unknown_group};
-use peer_mysql::group_primaries::with_primaries;
 use peer_replication::check::circular::{self, OtherJob, Ring};
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
@@ -29,8 +28,9 @@ use crate::actors::requests::check_request::{self, require_connected};
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether two jobs write to the same server. Each job may specify the server by address or by database group.
-pub(crate) fn share_target(one: &JobSpec, other: &JobSpec) -> bool {
-    overlap::has_same_target(&with_primaries(one.clone()), &with_primaries(other.clone()))
+pub(crate) fn share_target(jobs: &JobTable, one: &JobSpec, other: &JobSpec) -> bool {
+    let primaries = jobs.primaries();
+    overlap::has_same_target(&primaries.resolve_job(one.clone()), &primaries.resolve_job(other.clone()))
 }
 
 /// Returns the findings for `peer plan` about other jobs that write to the same tables as this job.
@@ -64,12 +64,15 @@ pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[J
 /// compiles the table patterns of all those jobs.
 pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<OverlappingTable> {
     let table = jobs.view();
-    let spec = with_primaries(spec.clone());
+    let primaries = jobs.primaries().clone();
+    let spec = primaries.resolve_job(spec.clone());
     let own = own.to_vec();
     let writers = request_work::run(move |cancel| {
         let records = table.records().take_while(|_| !cancel.is_cancelled());
         let others = records.filter(|record| record.is_alive() && record.name != spec.name);
-        let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
+        let specs = others
+            .filter_map(|record| record.job_spec())
+            .map(|other| primaries.resolve_job(other));
         let of_target = specs.filter(|other| overlap::has_same_target(&spec, other));
         of_target
             .flat_map(|other| overlap::overlaps_with_job(&spec, &other, &own))
@@ -89,20 +92,21 @@ pub(super) struct Topology {
 /// compiles the table patterns of all jobs.
 pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[JobTableInfo]) -> Topology {
     let table = jobs.view();
-    let spec = with_primaries(spec.clone());
+    let primaries = jobs.primaries().clone();
+    let spec = primaries.resolve_job(spec.clone());
     let own = own.to_vec();
     let found = request_work::run(move |cancel| {
         let records = table.records().take_while(|_| !cancel.is_cancelled());
         let others = records.filter_map(|record| other_job(record));
         let others: Vec<_> = others
             .map(|other| OtherJob {
-                spec: with_primaries(other.spec),
+                spec: primaries.resolve_job(other.spec),
                 ..other
             })
             .collect();
         Topology {
             rings: circular::rings(&spec, &own, &others),
-            guarded: guard_context(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
+            guarded: guard_context(&spec, table.records().map(AsRef::as_ref), |job| primaries.resolve_job(job)).jobs,
             duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });

@@ -190,12 +190,14 @@ pub(crate) async fn answer(
         (None, Task::Source) => spec.source.servers(),
         (None, Task::Sink) => vec![spec.database(task).clone()],
     };
+    let connector = peer.me().connector();
     let carried_out = async {
-        credentials::permit(&spec, task)?;
+        credentials::permit(connector, &spec, task)?;
         if *order != ServerCommand::Inspect {
-            credentials::permit_use(spec.database(task), SecretUse::Switch)?;
+            credentials::permit_use(&connector.database(spec.database(task)), SecretUse::Switch)?;
         }
-        cutover::run_command(&ReplicaSet::new(servers).choose().await?, spec.sink.meta_schema(), order).await
+        let server = ReplicaSet::new(connector, &servers).choose().await?;
+        cutover::run_command(&server, spec.sink.meta_schema(), order).await
     };
     carried_out.await.map_err(|error| error.fault())
 }

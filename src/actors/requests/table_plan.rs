@@ -48,7 +48,7 @@ pub(crate) async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<JobTable
 
 async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPlan> {
     if me.is_self(peer) {
-        return Some(prerequisites::plan_tables(spec).await);
+        return Some(prerequisites::plan_tables(me.connector(), spec).await);
     }
     let question = Request::PlanTables(Json::new(spec.clone()));
     match me.endpoint().request(me.address_of(peer)?, &question).await.ok()? {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use peer_cluster::job_table::{Claim, JobRecord};
 use peer_flow::sink::OwnershipStore;
+use peer_mysql::connector::Connector;
 use peer_mysql::error::Error;
 use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::ids::{JobId, JobInstanceId};
@@ -46,7 +47,7 @@ pub(crate) async fn fence_target(
 ) -> Result<Option<EvictedOwner>, TargetCommandError> {
     let request = peer.me().acquire_request(record.job_id(), record.instance().clone());
     let shut = async {
-        let target = TargetOwnership(sink);
+        let target = TargetOwnership::new(peer.me().connector(), sink);
         let ended = target.fence_out(&request).await?;
         for (job, instance) in target.earlier_incarnations(&request).await? {
             target.fence_out(&peer.me().acquire_request(job, instance)).await?;
@@ -92,15 +93,23 @@ pub(crate) async fn adopt_in_target(
     instance: JobInstanceId,
     sink: &SinkSpec,
 ) -> Result<Option<EvictedOwner>, TargetCommandError> {
-    Ok(with_timeout(sink, TargetOwnership(sink).adopt(&peer.me().acquire_request(job, instance))).await?)
+    Ok(with_timeout(
+        sink,
+        TargetOwnership::new(peer.me().connector(), sink).adopt(&peer.me().acquire_request(job, instance)),
+    )
+    .await?)
 }
 
 /// Reads the job's fence from the target. Returns `None` if no cluster has ever acquired it.
 ///
 /// # Errors
 /// The target is unreachable from this peer, or returns an error.
-pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<FenceRow>, TargetCommandError> {
-    Ok(with_timeout(sink, TargetOwnership(sink).inspect(job)).await?)
+pub(crate) async fn read_fence(
+    connector: &Connector,
+    job: &JobId,
+    sink: &SinkSpec,
+) -> Result<Option<FenceRow>, TargetCommandError> {
+    Ok(with_timeout(sink, TargetOwnership::new(connector, sink).inspect(job)).await?)
 }
 
 /// Adopts the progress of a job that is not in this job table, which fences out its last owner, and then deletes that progress.
@@ -109,7 +118,7 @@ pub(crate) async fn read_fence(job: &JobId, sink: &SinkSpec) -> Result<Option<Fe
 /// The owner is still writing, or the target is unreachable from this peer or returns an error.
 pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Fault> {
     let alive_for = async || {
-        let fence = with_timeout(sink, TargetOwnership(sink).inspect(&job)).await?;
+        let fence = with_timeout(sink, TargetOwnership::new(peer.me().connector(), sink).inspect(&job)).await?;
         Ok::<_, Fault>(fence.and_then(|row| row.owner_alive_for()))
     };
     // An owner that was killed a moment ago still counts as alive.
@@ -127,7 +136,7 @@ pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSp
     }
     let request = peer.me().acquire_request(job, peer.new_instance());
     let discard = async {
-        let target = TargetOwnership(sink);
+        let target = TargetOwnership::new(peer.me().connector(), sink);
         target.adopt(&request).await?;
         target.purge(&request).await.map(drop)
     };
@@ -141,7 +150,7 @@ pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSp
 pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, Fault> {
     let request = peer.me().acquire_request(record.job_id(), record.instance().clone());
     let forget = async {
-        let target = TargetOwnership(sink);
+        let target = TargetOwnership::new(peer.me().connector(), sink);
         let mut forgot = target.purge(&request).await?;
         for (job, instance) in target.earlier_incarnations(&request).await? {
             forgot |= target.purge(&peer.me().acquire_request(job, instance)).await?;

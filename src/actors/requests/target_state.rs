@@ -31,7 +31,7 @@ const PEERS_TO_ASK_MAX: usize = 5;
 /// # Errors
 /// Neither this peer nor any of the peers it asked can reach the target. The error is the one from this peer's own attempt.
 pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
-    let own = match inspect_locally(record, spec).await {
+    let own = match inspect_locally(me, record, spec).await {
         Ok(inspection) => return Ok(inspection),
         Err(fault) => fault,
     };
@@ -52,9 +52,10 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
 }
 
 /// Like [`inspect_target`], but without asking other peers.
-pub(crate) async fn inspect_locally(record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
+pub(crate) async fn inspect_locally(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
     let job = record.job_id();
-    match timeout(INSPECTION_TIMEOUT, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
+    let target = TargetOwnership::new(me.connector(), &spec.sink);
+    match timeout(INSPECTION_TIMEOUT, target.inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
         Ok(Err(error)) => Err(fault(&job.name.0, error.found)),
         Err(_) => Err(fault(&job.name.0, format!("no answer within {INSPECTION_TIMEOUT:?}"))),

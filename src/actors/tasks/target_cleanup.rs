@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use peer_flow::sink::OwnershipStore;
+use peer_mysql::connector::Connector;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::SinkSpec;
 use peer_replication::ownership::AcquireRequest;
@@ -16,9 +17,9 @@ use crate::actors::targets::TargetOwnership;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fences off the job's owner and deletes the job's metadata rows on the target, unless another job has adopted them.
-pub(crate) async fn clean_target(request: AcquireRequest, sink: SinkSpec) {
+pub(crate) async fn clean_target(connector: Connector, request: AcquireRequest, sink: SinkSpec) {
     let job = &request.job;
-    match timeout(TIMEOUT, TargetOwnership(&sink).purge(&request)).await {
+    match timeout(TIMEOUT, TargetOwnership::new(&connector, &sink).purge(&request)).await {
         Ok(Ok(false)) => info!(job = %job, "the target has no saved progress for this cluster"),
         Ok(Ok(true)) => info!(job = %job, "progress was removed from the target"),
         Ok(Err(fault)) if fault.code == ErrorCode::ForeignProgress => {

@@ -352,7 +352,11 @@ impl Actor for Tasks {
                 // The job may have been submitted again, and its new sink may already be running.
                 state.sinks.retain(|_, sink| *sink.job() != job);
                 let request = state.me.acquire_request(job, instance);
-                drop(state.cleaning.spawn(clean_target(request, *sink)));
+                drop(
+                    state
+                        .cleaning
+                        .spawn(clean_target(state.me.connector().clone(), request, *sink)),
+                );
             }
             TasksMsg::Subscribe {
                 subscription,

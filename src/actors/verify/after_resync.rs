@@ -55,8 +55,11 @@ async fn compare_definitions(
     spec: &JobSpec,
     names: &[String],
 ) -> Result<VerifyReport, Redactable> {
-    credentials::permit(spec, Task::Sink).map_err(|error| error.message())?;
-    let target = Ownership::new(spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?);
+    credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.message())?;
+    let target = Ownership::new(
+        peer.me().connector(),
+        spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?,
+    );
     let (mut tables, copy) = target.tables(job).await.map_err(|error| error.message())?;
     // If a name is unknown, compare all tables: it is the entry for all further tables, or its table may have been renamed.
     if names

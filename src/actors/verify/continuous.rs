@@ -124,12 +124,12 @@ impl ContinuousVerifier {
     /// machine may not write to the job's target.
     fn new(peer: &PeerHandle, job: &JobId) -> Option<Self> {
         let spec = spec_of(peer.jobs().view().get(&job.name)?).ok()?;
-        credentials::permit(&spec, Task::Sink).ok()?;
+        credentials::permit(peer.me().connector(), &spec, Task::Sink).ok()?;
         Some(Self {
             peer: peer.clone(),
             job: job.clone(),
             limits: spec.verify?,
-            target: Ownership::new(spec.sink.as_mysql()?),
+            target: Ownership::new(peer.me().connector(), spec.sink.as_mysql()?),
             known: watch::Sender::default(),
             differed_at: watch::Sender::default(),
             spec,

@@ -148,8 +148,8 @@ async fn read_source(
     table: &TableSchema,
     rows: &RowsRequest,
 ) -> Result<RowsResponse, Error> {
-    let server = spec.source.endpoint.at(server);
-    credentials::permit(spec, Task::Source)?;
+    let server = peer.me().connector().database(&spec.database(Task::Source).at(server));
+    credentials::permit(peer.me().connector(), spec, Task::Source)?;
     if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
         credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
         let others = match rows {
@@ -194,16 +194,19 @@ async fn handle_locally(
 ) -> Result<Option<VerifyReport>, Fault> {
     let job = record.job_id();
     let spec = spec_of(record)?;
-    credentials::permit(&spec, Task::Sink).map_err(|error| error.fault())?;
+    credentials::permit(peer.me().connector(), &spec, Task::Sink).map_err(|error| error.fault())?;
     match order {
         Some(order) => start(peer, job, &spec, order).await.map(Some),
         None => {
             let known = peer.verifications().latest(&job);
             match known {
                 Some(report) => Ok(Some(report)),
-                None => Ok(read_report(&Ownership::new(spec.require_mysql("`peer verify`")?), &job)
-                    .await?
-                    .map(interrupted)),
+                None => Ok(read_report(
+                    &Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?),
+                    &job,
+                )
+                .await?
+                .map(interrupted)),
             }
         }
     }
@@ -224,7 +227,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
         return Err(not_running(&job.name));
     }
     let sink = spec.require_mysql("`peer verify`")?;
-    let target = Ownership::new(sink);
+    let target = Ownership::new(peer.me().connector(), sink);
     let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
     let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
     for row in copy.iter_mut().filter(|_| overlaps_copy) {
@@ -260,7 +263,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
             fix,
         ));
     }
-    credentials::permit(spec, Task::Sink).map_err(|error| error.fault())?;
+    credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.fault())?;
     let before = read_report(&target, &job).await?;
     let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
     let (sender, receiver) = watch::channel(report.clone());
@@ -270,7 +273,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     let args = VerifyArgs {
         small_tables: small_tables(&tables, &copy, &report),
         tables,
-        target: spec.sink.endpoint().clone(),
+        target: peer.me().connector().database(spec.database(Task::Sink)),
         digesters: peer.verifications().digesters(),
         query_source,
         applied: if is_finished {
@@ -472,9 +475,11 @@ pub(super) async fn begin(
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
     let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
-    let target = Ownership::new(spec.require_mysql("`peer verify`")?);
+    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
     let shared = target.shared_tables(job).await.map_err(|error| error.fault())?;
-    let of_target = preflight::writers(spec, &own).await.map_err(|error| error.fault())?;
+    let of_target = preflight::writers(peer.me().connector(), spec, &own)
+        .await
+        .map_err(|error| error.fault())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
     let scope = spec.scope();
     // A table whose resync has begun but not ended is left out of the comparison.
@@ -664,7 +669,7 @@ pub(super) fn streaming_args(
 ) -> VerifyArgs {
     VerifyArgs {
         tables,
-        target: spec.sink.endpoint().clone(),
+        target: peer.me().connector().database(spec.database(Task::Sink)),
         digesters: peer.verifications().digesters(),
         query_source: query_source(peer, spec),
         applied: applied(peer, job),

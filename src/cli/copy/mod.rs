@@ -13,14 +13,13 @@ mod scope;
 
 use clap::Args;
 use peer_flow::login::ServerTrust;
-use peer_flow::login::credentials::credentials_of;
 use peer_flow::login::secrets::KnownPassword;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::session::Session;
 use peer_mysql::source::session;
 use peer_replication::cutover::{ItemFilter, ItemPattern};
 use peer_replication::ids::JobName;
 use peer_replication::job::StartPoint;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::stable_hash::hash64;
@@ -165,8 +164,9 @@ impl CopyCommand {
     }
 
     async fn copy(&self, mut source: DatabaseUrl, mut target: DatabaseUrl, is_json: bool) -> Result<u8, CommandError> {
-        let (source_password, from) = connect_url(&mut source, "source").await?;
-        let (target_password, mut to) = connect_url(&mut target, "target").await?;
+        let connector = Connector::for_command();
+        let (source_password, from) = connect_url(&connector, &mut source, "source").await?;
+        let (target_password, mut to) = connect_url(&connector, &mut target, "target").await?;
         let (source_database, mut source_session) = from.expect("a source is a MySQL server");
         let mut target_session = to.as_mut().map(|(_, session)| session);
         if target_session
@@ -245,7 +245,7 @@ impl CopyCommand {
                 ignores_triggers: false,
             }),
         };
-        let peer = EmbeddedPeer::start(secrets.collect()).await?;
+        let peer = EmbeddedPeer::start(&connector, secrets.collect()).await?;
         let mut run = CopyRun::new(&peer, self, ends, scope, is_json);
         let outcome = tokio::select! {
             biased;
@@ -287,9 +287,10 @@ impl CopyCommand {
 
 /// Logs in to the server, and adds the user name to `url`. Returns the password, and the login and session of a MySQL server.
 async fn connect_url(
+    connector: &Connector,
     url: &mut DatabaseUrl,
     side: &str,
-) -> Result<(KnownPassword, Option<(DatabaseSpec, Session)>), CommandError> {
+) -> Result<(KnownPassword, Option<(Database, Session)>), CommandError> {
     let policy = SecretPolicy::new([SecretUse::Read, SecretUse::Write], AllowedSchemas::default());
     let mut password = KnownPassword {
         text: String::new(),
@@ -303,8 +304,8 @@ async fn connect_url(
         }
         return Ok((password, None));
     }
-    let (database, session) = login::log_in(url, side).await?;
-    let credentials = credentials_of(&database).map_err(|error| failed(error.into()))?;
+    let (database, session) = login::log_in(connector, url, side).await?;
+    let credentials = database.credentials().map_err(|error| failed(error.into()))?;
     password.text = credentials.password;
     password.trust = credentials.trust;
     password.trust.certificates.extend(database.tls_certificate.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use peer_mysql::connector::Database;
 use peer_mysql::error::Error;
 use peer_mysql::objects::programs::{self, ListedProgram};
 use peer_mysql::objects::{ProgramCopier, listing, sequences};
@@ -10,7 +11,6 @@ use peer_mysql::sink::tables::triggers::{Trigger, triggers};
 use peer_mysql::sink::tables::{counters, create};
 use peer_mysql::source::{session, tables};
 use peer_replication::cutover::{ItemKind, ItemName, ItemOutcome, ItemResult};
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -38,8 +38,8 @@ fn result_of(outcome: Result<(), Error>) -> Result<ItemResult, Error> {
 
 impl<'a> ObjectCopier<'a> {
     pub(super) async fn connect(
-        source: &DatabaseSpec,
-        target: &DatabaseSpec,
+        source: &Database,
+        target: &Database,
         scope: &'a mut CopyScope,
         allows_stronger_definers: bool,
     ) -> Result<Self, Error> {

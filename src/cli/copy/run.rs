@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use itertools::Itertools;
 use peer_cluster::health::JobPhase;
+use peer_mysql::connector::Database;
 use peer_mysql::sink::tables::triggers::Trigger;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_mysql::source::session;
 use peer_replication::cutover::{ItemKind, ItemOutcome, UNLISTED};
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::JobSpec;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -43,9 +43,9 @@ const OBSERVATION: Duration = Duration::from_millis(1100);
 
 /// The two ends of a copy.
 pub(super) struct CopyEnds {
-    pub source: DatabaseSpec,
+    pub source: Database,
     /// `None` unless the target is a MySQL server.
-    pub target: Option<DatabaseSpec>,
+    pub target: Option<Database>,
     pub kind: UrlKind,
     /// What is copied, for messages: the name of the schema, or the server.
     pub subject: String,

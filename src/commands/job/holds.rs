@@ -97,7 +97,10 @@ async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<
     let may_recover = spec.resyncs.get(LOST_PROGRESS) == Some(&record.claimed_epoch().0);
     let sink = spec.sink.kind;
     let failed = |error| target_error(&record.name, &sink, "the job is still stopped", ("resume", ""), error);
-    let obstacle = match read_fence(&record.job_id(), &sink).await.map_err(failed)? {
+    let obstacle = match read_fence(peer.me().connector(), &record.job_id(), &sink)
+        .await
+        .map_err(failed)?
+    {
         Some(fence) if fence.owner_name == FenceRow::RETIRED || from.is_switching && fence.instance != *record.instance() => {
             Some((
                 "the other cluster has started a switch of this job, so its target may now be the primary",

@@ -19,7 +19,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 
 use super::file::FOLDER;
 use crate::support::servers::{Server, servers};
-use crate::support::target::database;
+use crate::support::target::{database, with_connector};
 
 /// The scripts that run before the copy, with `@o = 0`.
 pub const BEFORE_COPY: [&str; 3] = ["1-tables", "2-rows", "5-vector"];
@@ -102,7 +102,7 @@ impl Recorder {
             server,
             schema: format!("golden_{}", std::process::id()),
             writer: server.conn().await,
-            session: Session::connect(&database(server)).await.unwrap(),
+            session: Session::connect(&with_connector(&database(server))).await.unwrap(),
             tables: Vec::new(),
             reader: None,
             is_in_transaction: false,
@@ -130,7 +130,7 @@ impl Recorder {
     }
 
     async fn copy(&self, tables: &[TableSchema]) -> Vec<CopiedTable> {
-        let mut chunks = ChunkReader::open(&database(self.server)).await.unwrap();
+        let mut chunks = ChunkReader::open(&with_connector(&database(self.server))).await.unwrap();
         let mut copied = Vec::new();
         for table in tables {
             match chunks
@@ -176,7 +176,9 @@ impl Recorder {
             heartbeat: Duration::from_secs(1),
         };
         let scope = Scope::new((0..).map(SchemaId).zip(self.tables.clone()).collect());
-        BinlogReader::open(&database(self.server), options, scope).await.unwrap()
+        BinlogReader::open(&with_connector(&database(self.server)), options, scope)
+            .await
+            .unwrap()
     }
 
     /// Reads the rows of the `unread` statements, each of which is small enough for one event.

@@ -1,7 +1,6 @@
 //! Looks up the password and the trust settings for a login to a database or a broker.
 
 use std::path::Path;
-use std::sync::OnceLock;
 
 use peer_replication::diagnostic::Fault;
 use peer_replication::job::database::{self, DatabaseSpec, Secret, TlsMode};
@@ -11,17 +10,10 @@ use peer_replication::secret::{SecretInventory, SecretUse};
 use crate::login::secrets::{self, KnownPassword, SecretError, SecretStore};
 use crate::login::server_trust::{ServerTrust, SocketLogin};
 
-static STORE: OnceLock<SecretStore> = OnceLock::new();
-
-/// Sets the location of this process's secrets. Later calls have no effect.
-pub fn set_store(store: SecretStore) {
-    drop(STORE.set(store));
-}
-
 /// Returns the secrets that this process holds now; `None` if they cannot be listed.
-pub fn inventory() -> Option<SecretInventory> {
+pub fn inventory(store: &SecretStore) -> Option<SecretInventory> {
     let environment = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    STORE.get()?.inventory(&environment.collect()).ok()
+    store.inventory(&environment.collect()).ok()
 }
 
 pub struct Credentials {
@@ -60,10 +52,10 @@ impl Credentials {
 
 /// Returns the credentials for a login at this endpoint. The secret is reread on every call, and the password never appears in an
 /// error.
-pub fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, UnusableSecret> {
+pub fn credentials_of(store: &SecretStore, spec: &DatabaseSpec) -> Result<Credentials, UnusableSecret> {
     Ok(match &spec.password {
         Secret::Named(name) => {
-            let known = find_secret(spec, name)?;
+            let known = find_secret(store, spec, name)?;
             if known.policy.uses().iter().eq([&SecretUse::Mask]) {
                 let error = SecretError::Forbidden {
                     name: name.clone(),
@@ -109,9 +101,7 @@ pub fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, UnusableSecret
     })
 }
 
-pub fn find_secret(database: &DatabaseSpec, name: &str) -> Result<KnownPassword, UnusableSecret> {
-    let nowhere = SecretStore::new("secrets".into(), String::new());
-    let store = STORE.get().unwrap_or(&nowhere);
+pub fn find_secret(store: &SecretStore, database: &DatabaseSpec, name: &str) -> Result<KnownPassword, UnusableSecret> {
     let endpoint = secrets::endpoint(&database.host, database.port);
     let known = store.password(name, &endpoint, |variable| std::env::var(variable).ok());
     known.map_err(|reason| UnusableSecret::new(database, reason))

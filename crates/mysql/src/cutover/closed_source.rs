@@ -12,6 +12,7 @@ use peer_replication::stream::{BinlogPosition, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
 use tokio::time::{sleep, timeout};
 
+use crate::connector::Connector;
 use crate::error::Error;
 use crate::source::binlog::dump_connection::{ReaderOptions, open_dump};
 use crate::source::binlog::dump_feed::FeedItem;
@@ -28,19 +29,19 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Waits until a source server accepts application writes again, for example after a restart or a failover.
-pub async fn reopened(spec: &JobSpec, uses_offline_mode: bool) -> SourceViolation {
+pub async fn reopened(connector: &Connector, spec: &JobSpec, uses_offline_mode: bool) -> SourceViolation {
     loop {
         sleep(CHECK_INTERVAL).await;
-        if let Ok(Some(server)) = writable_server(spec, uses_offline_mode).await {
+        if let Ok(Some(server)) = writable_server(connector, spec, uses_offline_mode).await {
             let text = format!("The old source {server} accepts writes from applications again.");
             return SourceViolation { is_write: false, text };
         }
     }
 }
 
-async fn writable_server(spec: &JobSpec, uses_offline_mode: bool) -> Result<Option<String>, Error> {
-    credentials::permit(spec, Task::Source)?;
-    let server = ReplicaSet::of(&spec.source).choose().await?;
+async fn writable_server(connector: &Connector, spec: &JobSpec, uses_offline_mode: bool) -> Result<Option<String>, Error> {
+    credentials::permit(connector, spec, Task::Source)?;
+    let server = ReplicaSet::of(connector, &spec.source).choose().await?;
     let mut session = session::connect(&server).await?;
     let [offline, super_read_only] = ["offline_mode", "super_read_only"].map(|name| session.flavor().global_or_off(name));
     let sql = format!("SELECT @@GLOBAL.read_only, {offline} OR {super_read_only}");
@@ -55,13 +56,14 @@ async fn writable_server(spec: &JobSpec, uses_offline_mode: bool) -> Result<Opti
 /// # Errors
 /// The server cannot be read. The call can be retried.
 pub fn foreign_write<'a>(
+    connector: &'a Connector,
     spec: &'a JobSpec,
     old_source: &'a (String, u16),
     reader: &'a mut ReaderOptions,
 ) -> BoxFuture<'a, Result<SourceViolation, Error>> {
     Box::pin(async move {
-        credentials::permit(spec, Task::Source)?;
-        let server = spec.source.endpoint.at(old_source);
+        credentials::permit(connector, spec, Task::Source)?;
+        let server = connector.database(&spec.database(Task::Source).at(old_source));
         let wanted = spec.scope().selector();
         let mut session = session::connect(&server).await?;
         let flavor = session.flavor();

@@ -6,11 +6,11 @@ mod survey;
 
 use futures_util::future::BoxFuture;
 use peer_replication::cutover::{ItemFilter, ServerCommand, ServerReply};
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::trial_schema;
 use peer_replication::stream::PositionForm;
 use peer_schema::quote;
 
+use crate::connector::Database;
 use crate::cutover::decision::LockedDecision;
 use crate::error::Error;
 use crate::objects::{accounts, listing, programs};
@@ -27,7 +27,7 @@ use crate::{credentials, grants};
 /// # Errors
 /// The server is unreachable or rejects a statement. The command may then be partly executed, and must be repeated.
 pub fn run_command<'a>(
-    database: &'a DatabaseSpec,
+    database: &'a Database,
     meta_schema: &'a str,
     order: &'a ServerCommand,
 ) -> BoxFuture<'a, Result<ServerReply, Error>> {

@@ -13,6 +13,7 @@ use peer_replication::redactable;
 use peer_schema::sql::name::TableName;
 
 use crate::authentication::Identity;
+use crate::connector::Database;
 use crate::error::Error;
 use crate::error_fix::pin_fix;
 use crate::flavor::hosting::Hosting;
@@ -22,7 +23,7 @@ use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
 
 /// Connects to the database. On failure, adds a finding and returns `None`.
-pub(crate) async fn connect_checked(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
+pub(crate) async fn connect_checked(endpoint: &Database, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
     let check = Check::new(ErrorCode::DatabaseLogin, &object);
     let session = match Session::connect(endpoint).await {
@@ -45,7 +46,7 @@ pub(crate) async fn connect_checked(endpoint: &DatabaseSpec, side: &str, finding
 }
 
 /// Returns why the database cannot be reached from this peer; `None` if it can.
-pub fn probe(endpoint: &DatabaseSpec) -> BoxFuture<'_, Option<ConnectFailure>> {
+pub fn probe(endpoint: &Database) -> BoxFuture<'_, Option<ConnectFailure>> {
     Box::pin(async move {
         match Session::connect(endpoint).await {
             Ok(session) => {

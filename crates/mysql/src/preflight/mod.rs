@@ -26,6 +26,7 @@ use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
 
+use crate::connector::Connector;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::preflight::log_coverage::LogCoverage;
@@ -54,12 +55,16 @@ const CLOCK_READINGS: usize = 3;
 ///
 /// # Errors
 /// Fails only if the connection breaks. Every other problem is reported as a finding.
-pub fn check_source<'a>(question: &'a CheckRequest, now_us: WallClock<'a>) -> BoxFuture<'a, Result<CheckReport, Error>> {
+pub fn check_source<'a>(
+    connector: &'a Connector,
+    question: &'a CheckRequest,
+    now_us: WallClock<'a>,
+) -> BoxFuture<'a, Result<CheckReport, Error>> {
     Box::pin(async move {
         let spec = &question.spec;
         let mut report = CheckReport::default();
         let findings = &mut report.findings;
-        let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
+        let endpoint = &match ReplicaSet::of(connector, &spec.source).choose().await {
             Ok(endpoint) => endpoint,
             Err(error) => {
                 findings.push(Finding::from_fault(error.fault()));

@@ -15,6 +15,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
+use crate::connector::Connector;
 use crate::error::Error;
 use crate::meta_schema::TARGET_NAME;
 use crate::session::Session;
@@ -26,9 +27,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// The target is unreachable, or a query failed.
-pub fn writers<'a>(spec: &'a JobSpec, own: &'a [JobTableInfo]) -> BoxFuture<'a, Result<Vec<OverlappingTable>, Error>> {
+pub fn writers<'a>(
+    connector: &'a Connector,
+    spec: &'a JobSpec,
+    own: &'a [JobTableInfo],
+) -> BoxFuture<'a, Result<Vec<OverlappingTable>, Error>> {
     Box::pin(async move {
-        let mut session = Session::connect(spec.sink.endpoint()).await?;
+        let mut session = Session::connect(&connector.database(spec.sink.endpoint())).await?;
         let found = on_target(&mut session, spec, own).await;
         session.close().await;
         found

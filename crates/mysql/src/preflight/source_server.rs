@@ -6,7 +6,6 @@ use peer_replication::check::ReplicaIds;
 use peer_replication::check::circular::Upstream;
 use peer_replication::check::finding::{Check, Finding, Severity};
 use peer_replication::diagnostic::ErrorCode;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
@@ -14,6 +13,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::uuid_of;
 use tokio::time::timeout;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::hosting::Hosting;
 use crate::grants::Grants;
@@ -118,7 +118,7 @@ fn copy_seconds(bytes: u64, rate_bytes: u64) -> u64 {
 pub(super) async fn check_start(
     session: &mut Session,
     spec: &JobSpec,
-    database: &DatabaseSpec,
+    database: &Database,
     own: &ReplicaIds,
 ) -> Result<Vec<Finding>, Error> {
     match &spec.source.start {
@@ -164,7 +164,7 @@ pub(super) async fn check_start(
 /// Checks for schema changes after a start position in the past.
 pub(super) async fn check_start_definitions(
     spec: &JobSpec,
-    database: &DatabaseSpec,
+    database: &Database,
     own: &ReplicaIds,
     tables: &[TableName],
 ) -> Option<Finding> {

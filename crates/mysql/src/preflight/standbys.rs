@@ -8,10 +8,11 @@ use peer_replication::check::finding::{Check, Finding, Severity};
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::time::timeout;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::preflight::settings;
 use crate::session::Session;
@@ -25,9 +26,10 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 type StandbyProblem = (Redactable, Redactable);
 
 /// Returns a finding for each of the job's servers except `chosen`, which is the server that `primary` is connected to.
-pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
+pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Database) -> Vec<Finding> {
     let mut others = spec.source.servers();
-    others.retain(|server| server != chosen && server.group().is_none());
+    others.retain(|server| server != chosen.spec() && server.group().is_none());
+    let others: Vec<Database> = others.iter().map(|server| chosen.connector().database(server)).collect();
     let answers = join_all(others.iter().map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec)))).await;
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
@@ -50,7 +52,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 }
 
 /// Returns a standby's executed GTID set, or an obstacle if a job could not read from that standby.
-async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
+async fn inspect(server: &Database, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
     let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
     let coverage = crate::preflight::LogCoverage::read(&mut session, spec.has_loop_guard()).await;

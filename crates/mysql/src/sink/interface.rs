@@ -31,7 +31,7 @@ impl Sink for Target {
     }
 
     async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
-        let mut session = Session::connect(&spec.sink().endpoint).await?;
+        let mut session = Session::connect(spec.database()).await?;
         let findings = preflight::precheck_target(&mut session, job, spec.sink()).await;
         session.close().await;
         Ok(findings?)

@@ -13,6 +13,7 @@ use peer_replication::ownership::{AcquireRequest, FenceRow};
 use peer_replication::stream::Origin;
 use peer_schema::quote;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::session::Session;
@@ -120,6 +121,10 @@ impl Owner {
         &self.origin
     }
 
+    pub(crate) fn database(&self) -> &Database {
+        self.target.database()
+    }
+
     /// Borrows a session for queries and for the meta tables.
     pub(crate) async fn control(&self) -> Result<PooledSession, Error> {
         let control = self.target.pool().borrow().await?;
@@ -137,14 +142,14 @@ impl Owner {
     }
 
     pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
-        let mut session = ApplySession::connect(&self.target.sink().endpoint).await?;
+        let mut session = ApplySession::connect(self.database()).await?;
         session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
         Ok(session)
     }
 
     pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
-        let mut session = Session::connect_for_rows(&self.target.sink().endpoint).await?;
+        let mut session = Session::connect_for_rows(self.database()).await?;
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
         ddl_session::prepare(&mut session).await?;

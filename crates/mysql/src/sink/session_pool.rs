@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::job::database::DatabaseSpec;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::sink::ownership::fence;
@@ -29,7 +29,7 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct SessionPool {
-    endpoint: DatabaseSpec,
+    endpoint: Database,
     /// The most recently used session is last.
     idle: Mutex<Vec<Session>>,
     borrowed: AtomicUsize,
@@ -48,7 +48,7 @@ pub(crate) struct PooledSession {
 }
 
 impl SessionPool {
-    pub(crate) fn new(endpoint: DatabaseSpec) -> Arc<Self> {
+    pub(crate) fn new(endpoint: Database) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
             idle: Mutex::default(),

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::database::DatabaseSpec;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
 use crate::address_check::AddressCheck;
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -32,12 +32,12 @@ pub(super) struct Reachability {
 }
 
 /// Reports until the target is lost.
-pub(super) async fn monitor(target: &DatabaseSpec, report: &watch::Sender<Reachability>) {
+pub(super) async fn monitor(target: &Database, report: &watch::Sender<Reachability>) {
     let error = lost(target, report).await;
     report.send_modify(|state| state.lost = Some(error));
 }
 
-async fn lost(target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
+async fn lost(target: &Database, report: &watch::Sender<Reachability>) -> Error {
     loop {
         let error = match Session::connect(target).await {
             Ok(session) => watch_session(session, target, report).await,
@@ -55,7 +55,7 @@ async fn lost(target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Er
     }
 }
 
-async fn watch_session(mut session: Session, target: &DatabaseSpec, report: &watch::Sender<Reachability>) -> Error {
+async fn watch_session(mut session: Session, target: &Database, report: &watch::Sender<Reachability>) -> Error {
     let address = match AddressCheck::begin(&mut session, target).await {
         Ok(address) => address,
         Err(error) => return error,

@@ -10,8 +10,8 @@ use peer_replication::job::database::{DatabaseSpec, address};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::group_primaries;
 use crate::registry::Registry;
 use crate::sink::ownership::heartbeats::Heartbeats;
 use crate::sink::ownership::meta::Meta;
@@ -20,19 +20,40 @@ use crate::sink::session_pool::SessionPool;
 use crate::sink::target_reachability::{self, Reachability};
 
 /// The servers that the jobs of one peer write to.
-#[derive(Clone, Default)]
-pub struct TargetServers(Registry<(DatabaseSpec, String), TargetServer>);
+#[derive(Clone)]
+pub struct TargetServers {
+    connector: Connector,
+    /// The key is the login and the meta schema.
+    servers: Registry<(DatabaseSpec, String), TargetServer>,
+}
 
 impl TargetServers {
+    pub fn new(connector: Connector) -> Self {
+        Self {
+            connector,
+            servers: Registry::default(),
+        }
+    }
+
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
     /// Returns a job's target. Jobs share only if their connection settings are identical, including the name of the secret.
     pub fn target(&self, sink: &MysqlSink) -> TargetSpec {
         // A database group that has another primary is another server.
-        let server = group_primaries::resolve(&sink.endpoint).unwrap_or_else(|_| sink.endpoint.clone());
+        let server = self
+            .connector
+            .primaries()
+            .resolve(&sink.endpoint)
+            .unwrap_or_else(|_| sink.endpoint.clone());
         let key = (server, sink.meta_schema.clone());
-        let create = || TargetServer::start(sink.endpoint.clone(), Meta::new(&sink.meta_schema));
+        let database = self.connector.database(&sink.endpoint);
+        let create = || TargetServer::start(database.clone(), Meta::new(&sink.meta_schema));
         TargetSpec {
             sink: sink.clone(),
-            server: self.0.get_or_create(key, TargetServer::is_reachable, create),
+            server: self.servers.get_or_create(key, TargetServer::is_reachable, create),
+            database,
         }
     }
 }
@@ -41,6 +62,7 @@ impl TargetServers {
 #[derive(Clone, Debug)]
 pub struct TargetSpec {
     sink: MysqlSink,
+    database: Database,
     server: Arc<TargetServer>,
 }
 
@@ -53,7 +75,7 @@ struct TargetServer {
 }
 
 impl TargetServer {
-    fn start(endpoint: DatabaseSpec, meta: Meta) -> Self {
+    fn start(endpoint: Database, meta: Meta) -> Self {
         let pool = SessionPool::new(endpoint.clone());
         let heartbeats = Arc::new(Heartbeats::default());
         let (report, reachability) = watch::channel(Reachability::default());
@@ -80,6 +102,10 @@ impl TargetSpec {
         &self.sink
     }
 
+    pub(super) fn database(&self) -> &Database {
+        &self.database
+    }
+
     pub(super) fn pool(&self) -> &Arc<SessionPool> {
         &self.server.pool
     }
@@ -89,7 +115,7 @@ impl TargetSpec {
     }
 
     pub fn ownership(&self) -> Ownership {
-        Ownership::with_pool(&self.sink, Arc::clone(self.pool()))
+        Ownership::with_pool(self.database.clone(), &self.sink.meta_schema, Arc::clone(self.pool()))
     }
 
     /// Waits until this peer cannot reach the server, or until the server's address leads to a different one. Meanwhile,

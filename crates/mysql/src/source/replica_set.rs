@@ -13,8 +13,8 @@ use peer_replication::redactable;
 use peer_replication::stream::failover::{ServerState, SplitBrain, choose};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::group_primaries;
 use crate::session::Session;
 use crate::source::binlog::positions;
 use crate::source::session;
@@ -35,7 +35,7 @@ pub struct ReplicaSet {
 
 #[derive(Debug)]
 struct WatchedServer {
-    spec: DatabaseSpec,
+    database: Database,
     session: Option<Session>,
     /// The time of the last login attempt and the server's reason for refusing it; `None` if it was not refused.
     refusal: Option<(Instant, Redactable)>,
@@ -43,19 +43,19 @@ struct WatchedServer {
 
 impl ReplicaSet {
     /// Creates the set of a source's servers, without connecting.
-    pub fn of(source: &SourceSpec) -> Self {
-        Self::new(source.servers())
+    pub fn of(connector: &Connector, source: &SourceSpec) -> Self {
+        Self::new(connector, &source.servers())
     }
 
     /// Creates a set of one or more servers, without connecting.
-    pub fn new(servers: Vec<DatabaseSpec>) -> Self {
+    pub fn new(connector: &Connector, servers: &[DatabaseSpec]) -> Self {
         let watched = |spec| WatchedServer {
-            spec,
+            database: connector.database(spec),
             session: None,
             refusal: None,
         };
         Self {
-            servers: servers.into_iter().map(watched).collect(),
+            servers: servers.iter().map(watched).collect(),
         }
     }
 
@@ -63,15 +63,15 @@ impl ReplicaSet {
     ///
     /// # Errors
     /// [`Error::Failover`] if it is unclear which server accepts writes.
-    pub fn choose(&mut self) -> BoxFuture<'_, Result<DatabaseSpec, Error>> {
+    pub fn choose(&mut self) -> BoxFuture<'_, Result<Database, Error>> {
         Box::pin(async move {
             let states = self.query_all().await;
             let best = self.best(&states)?;
             let chosen = self
                 .servers
                 .iter()
-                .find(|server| best.is_some_and(|best| best.address == address(&server.spec)));
-            group_primaries::resolve(&chosen.unwrap_or(&self.servers[0]).spec)
+                .find(|server| best.is_some_and(|best| best.address == address(&server.database)));
+            chosen.unwrap_or(&self.servers[0]).database.resolve()
         })
     }
 
@@ -79,8 +79,8 @@ impl ReplicaSet {
     /// binlog stream does that.
     pub(crate) async fn superseded(mut self, current: &DatabaseSpec) -> Error {
         if let [only] = &self.servers[..] {
-            group_primaries::primary_changed(&only.spec, current).await;
-            return failover_error(&format!("another member of {}", only.spec.host), &address(current));
+            only.database.connector().primaries().changed(&only.database, current).await;
+            return failover_error(&format!("another member of {}", only.database.host), &address(current));
         }
         let current = address(current);
         let mut chosen_before = None;
@@ -173,7 +173,7 @@ impl WatchedServer {
     async fn query(&mut self) -> Result<ServerState, Error> {
         let mut session = match self.session.take() {
             Some(session) => session,
-            None => session::connect(&self.spec).await?,
+            None => session::connect(&self.database).await?,
         };
         let row = session.first::<bool>("SELECT NOT @@GLOBAL.read_only").await?;
         let is_writable = row.unwrap_or_default();
@@ -181,7 +181,7 @@ impl WatchedServer {
         let executed = positions::executed(&mut session, form).await?;
         self.session = Some(session);
         Ok(ServerState {
-            address: address(&self.spec),
+            address: address(&self.database),
             is_writable,
             executed,
         })

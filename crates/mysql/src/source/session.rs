@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use peer_replication::job::database::DatabaseSpec;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
@@ -20,7 +20,7 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Same as `Session::connect`.
-pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Session, Error>> {
+pub fn connect(spec: &Database) -> BoxFuture<'_, Result<Session, Error>> {
     Box::pin(async move {
         let mut session = Session::connect(spec).await?;
         prepare(&mut session).await?;
@@ -32,7 +32,7 @@ pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Session, Error>> {
 ///
 /// # Errors
 /// Same as `Session::connect`.
-pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
+pub async fn connect_for_rows(spec: &Database) -> Result<Session, Error> {
     let mut session = Session::connect_for_rows(spec).await?;
     prepare(&mut session).await?;
     Ok(session)

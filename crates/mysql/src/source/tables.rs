@@ -29,7 +29,7 @@ use crate::session::Session;
 /// The query failed. Faults of the selection itself are in the inner result.
 async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
     compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
-    credentials::permit(spec, Task::Source)?;
+    credentials::permit(session.connector(), spec, Task::Source)?;
     let found = candidates(session, spec).await?;
     let found: Vec<_> = found
         .into_iter()
@@ -117,7 +117,8 @@ pub(crate) async fn selected_table(
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
-    credentials::permit_schemas(&spec.source.endpoint, [name.schema.as_str()])?;
+    let source = session.connector().database(spec.database(Task::Source));
+    credentials::permit_schemas(&source, [name.schema.as_str()])?;
     if !base_table_exists(session, name).await? {
         require_visible(session, name).await?;
         return Ok(None);
@@ -192,7 +193,8 @@ pub(crate) async fn definitions_of(
             Err(faults) => all.0.extend(faults),
         }
     }
-    credentials::record_mask_keys(&spec.source.endpoint, &mut tables)?;
+    let source = session.connector().database(spec.database(Task::Source));
+    credentials::record_mask_keys(&source, &mut tables)?;
     Ok(all.or(tables))
 }
 

@@ -74,6 +74,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::connector::Connector;
     use crate::stages::chunk_tasks::ChunkTasks;
     use crate::stages::image_minimizer::ImageMinimizer;
     use crate::stages::interleave_stage::{self, InterleaveArgs};
@@ -99,7 +100,7 @@ mod tests {
         let is_end = |event: &&ReaderEvent| matches!(event, ReaderEvent::Commit { .. } | ReaderEvent::Resolved { .. });
         let mut missing = events.iter().filter(is_end).count();
         let spec = spec("list");
-        let source = spec.source.endpoint.clone();
+        let source = Connector::for_command().database(&spec.source.endpoint);
 
         let (events_out, events_in) = channel(1 << 20, 100);
         let (out, mut items) = channel(1 << 20, 100);
@@ -113,7 +114,7 @@ mod tests {
             urgency: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),
             interleaver,
-            projector: Projector::new(source, &[]).unwrap(),
+            projector: Projector::new(source.clone(), &[]).unwrap(),
             held: HeldChunks::default(),
             answers: watch::Sender::default(),
             minimal: ImageMinimizer::new(&[], watch::Sender::default().subscribe()),
@@ -125,6 +126,7 @@ mod tests {
             copy_held: watch::Sender::default().subscribe(),
             view: watch::Sender::default(),
             spec,
+            source,
             source_uuid: String::new(),
             copy_from: None,
             tables: Default::default(),

@@ -13,13 +13,14 @@ use peer_flow::join::unwrap_join;
 use peer_replication::copy::{CopyState, CopyTable};
 use peer_replication::diagnostic::Disposition;
 use peer_replication::job::CopySpec;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::row::Key;
 use peer_schema::table::SchemaId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::source::binlog::positions::binlog_end;
 use crate::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
@@ -59,7 +60,7 @@ struct FailedRead {
 
 #[derive(Debug)]
 pub struct ChunkTasks {
-    spec: DatabaseSpec,
+    spec: Database,
     source_uuid: String,
     copy_spec: CopySpec,
     /// The tables that have a running task. A table stays in this set from the search for a chunk's end until the read finishes,
@@ -77,7 +78,7 @@ pub struct ChunkTasks {
 }
 
 impl ChunkTasks {
-    pub fn new(spec: DatabaseSpec, source_uuid: String) -> Self {
+    pub fn new(spec: Database, source_uuid: String) -> Self {
         Self {
             spec,
             source_uuid,
@@ -291,7 +292,7 @@ impl ChunkTasks {
 /// An open connection, or the parameters for opening one inside a task.
 enum LazyReader {
     Open(Box<ChunkReader>),
-    Closed { spec: DatabaseSpec, source_uuid: String },
+    Closed { spec: Database, source_uuid: String },
 }
 
 impl LazyReader {
@@ -309,7 +310,7 @@ impl LazyReader {
 
 /// Returns the current end of the binlog if the error is permanent, because a schema change before that position may explain the
 /// error. Returns `None` for a transient error.
-async fn binlog_end_after(error: &Error, spec: &DatabaseSpec) -> Option<BinlogPosition> {
+async fn binlog_end_after(error: &Error, spec: &Database) -> Option<BinlogPosition> {
     if error.disposition() != Disposition::Fatal {
         return None;
     }

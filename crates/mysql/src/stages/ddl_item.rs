@@ -13,6 +13,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::meta_schema;
 use crate::schema::inspect;
@@ -26,7 +27,13 @@ use crate::source::{definitions, tables};
 ///
 /// # Errors
 /// The source is unreachable, its address now leads to a different server, or the table cannot be replicated.
-pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
+pub(crate) async fn complete(
+    ddl: &mut Ddl,
+    source: &Database,
+    spec: &JobSpec,
+    tables: &[TableSchema],
+    source_uuid: &str,
+) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
     let schema = ddl.defined_table().map(|table| table.schema.clone());
     let is_new_schema = schema
@@ -36,7 +43,7 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchem
     if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation {
         return Ok(());
     }
-    let mut session = session_after(ddl, spec, source_uuid).await?;
+    let mut session = session_after(ddl, source, source_uuid).await?;
     if let Some(schema) = schema.filter(|_| is_new_schema || lacks_collation) {
         if is_own_schema(&mut session, spec, ddl, &schema).await? {
             ddl.steps.clear();
@@ -59,13 +66,13 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchem
 
 /// Discards a statement's origin comment unless it is signed by a job that writes to the source. The signature is required
 /// because any user can write such a comment.
-pub(crate) async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result<(), Error> {
+pub(crate) async fn authenticate_origin(ddl: &mut Ddl, source: &Database, spec: &JobSpec) -> Result<(), Error> {
     const NO_META_SCHEMA: [u16; 2] = [1049, 1146];
     let claimed = std::mem::take(&mut ddl.origin);
     if claimed.is_local() || !spec.has_loop_guard() {
         return Ok(());
     }
-    let mut session = session::connect(&spec.source.endpoint).await?;
+    let mut session = session::connect(source).await?;
     let fence = quote::qualified(spec.sink.meta_schema(), "fence");
     let instances = match session.rows::<String>(format!("SELECT job_instance_id FROM {fence}")).await {
         Err(error) if error.server_code().is_some_and(|code| NO_META_SCHEMA.contains(&code)) => Vec::new(),
@@ -88,8 +95,8 @@ async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema:
 }
 
 /// Returns a session on the source, after waiting until the schema change is visible there.
-pub(super) async fn session_after(ddl: &Ddl, spec: &JobSpec, source_uuid: &str) -> Result<Session, Error> {
-    let mut session = session::connect(&spec.source.endpoint).await?;
+pub(super) async fn session_after(ddl: &Ddl, source: &Database, source_uuid: &str) -> Result<Session, Error> {
+    let mut session = session::connect(source).await?;
     check_server(session.address(), session.server_uuid(), source_uuid)?;
     positions::require_visible(&mut session, &TransactionSet::from_iter([ddl.gtid.clone()])).await?;
     Ok(session)

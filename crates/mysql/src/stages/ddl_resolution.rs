@@ -16,6 +16,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::{ColumnKind, TableSchema, reshape};
 use tracing::warn;
 
+use crate::connector::Database;
 use crate::credentials;
 use crate::error::Error;
 use crate::schema::{defaults, inspect, labels};
@@ -28,6 +29,7 @@ use crate::stages::ddl_item;
 #[derive(Debug)]
 pub(crate) struct DdlResolver<'a> {
     pub spec: &'a JobSpec,
+    pub source: &'a Database,
     pub tables: &'a [TableSchema],
     pub catalog: &'a Catalog,
     pub source_uuid: &'a str,
@@ -52,7 +54,7 @@ impl<'a> DdlResolver<'a> {
     }
 
     async fn define(&self, ddl: &mut Ddl) -> Result<(), Error> {
-        ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await?;
+        ddl_item::complete(ddl, self.source, self.spec, self.tables, self.source_uuid).await?;
         ddl.resolution = Some(DdlResolution::Known(None));
         if let Some(DdlStep::Swap { table, ghost }) = ddl.steps.last()
             && let Some((before, ghost)) = self.known(table).zip(self.catalog.ghost(ghost))
@@ -63,7 +65,7 @@ impl<'a> DdlResolver<'a> {
         let Some((name, derivation)) = ddl.steps.iter().find_map(|step| self.derivation(step)) else {
             return Ok(());
         };
-        let mut session = ddl_item::session_after(ddl, self.spec, self.source_uuid).await?;
+        let mut session = ddl_item::session_after(ddl, self.source, self.source_uuid).await?;
         let derived = self.derive(&mut session, ddl, &name, derivation).await?;
         session.close().await;
         match derived {
@@ -75,7 +77,7 @@ impl<'a> DdlResolver<'a> {
                     .filter(|table| *table != name && self.spec.sink.executes_ddl())
                     .collect();
                 copy_instead(ddl, &children);
-                ddl_item::complete(ddl, self.spec, self.tables, self.source_uuid).await
+                ddl_item::complete(ddl, self.source, self.spec, self.tables, self.source_uuid).await
             }
         }
     }
@@ -230,7 +232,7 @@ impl<'a> DdlResolver<'a> {
             |new: &TableSchema| before.is_none_or(|old| old.transforms().secrets().ne(new.transforms().secrets()));
         // A mask that an update has added may begin with the statement that adds its column.
         table.mask_fingerprint = match with_map(table.clone(), &self.spec.scope().selector(), &[]) {
-            Ok(new) if has_other_keys(&new) => credentials::mask_keys(&self.spec.source.endpoint, [&new])?.fingerprint(&new),
+            Ok(new) if has_other_keys(&new) => credentials::mask_keys(self.source, [&new])?.fingerprint(&new),
             _ => before.and_then(|old| old.mask_fingerprint.clone()),
         };
         // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.

@@ -25,6 +25,7 @@ use peer_replication::stream::{
 use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 
+use crate::connector::Database;
 use crate::credentials;
 use crate::error::Error;
 use crate::source::binlog::delivery::Urgency;
@@ -61,6 +62,7 @@ pub struct InterleaveArgs {
     pub view: watch::Sender<InterleaveView>,
     /// The job, whose rules decide whether newly created tables are replicated.
     pub spec: JobSpec,
+    pub source: Database,
     pub source_uuid: String,
     /// The position that the stream must reach before any chunk is opened. Before this position, the stream may contain commits
     /// of XA transactions that were prepared before the start. Every later snapshot already includes their rows
@@ -211,7 +213,7 @@ impl InterleaveStage {
         let is_idle = matches!(event, ReaderEvent::Position { position } if position == self.args.interleaver.position());
         self.is_idle = Some(is_idle && self.is_idle != Some(false));
         match event {
-            ReaderEvent::Ddl(ddl) => Box::pin(ddl_item::authenticate_origin(ddl, &self.args.spec)).await,
+            ReaderEvent::Ddl(ddl) => Box::pin(ddl_item::authenticate_origin(ddl, &self.args.source, &self.args.spec)).await,
             _ => Ok(()),
         }
     }
@@ -224,7 +226,7 @@ impl InterleaveStage {
         match self.gap.observe(executed, read, is_idle).filter(|_| !self.is_over) {
             None => Ok(()),
             Some(missing) => Err(Error::BrokenStream {
-                address: address(&self.args.spec.source.endpoint),
+                address: address(&self.args.source),
                 gtid: "none".into(),
                 reason: format!("the server reports {missing} as executed, but does not send these transactions").into(),
             }),
@@ -239,6 +241,7 @@ impl InterleaveStage {
         };
         let resolver = DdlResolver {
             spec: &self.args.spec,
+            source: &self.args.source,
             tables: &self.args.tables,
             catalog: &self.args.catalog,
             source_uuid: &self.args.source_uuid,
@@ -253,6 +256,7 @@ impl InterleaveStage {
     fn follow_scope(&mut self, is_beginning: bool) {
         let InterleaveArgs {
             spec,
+            source,
             tables,
             source_uuid,
             next_scope,
@@ -266,8 +270,9 @@ impl InterleaveStage {
             let next = scope.step_towards(&next, &tables.iter().map(|table| &table.name).collect());
             let is_copied_again = |table: &TableSchema| scope.effect(&next, &table.name) == Some(ScopeEffect::CopiedAgain);
             self.awaits_lookup = is_beginning || tables.iter().any(is_copied_again);
-            let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
+            let permitted = credentials::permit(source.connector(), &spec.with_scope(&next), Task::Source);
             let lookup = ScopeLookup::begin(
+                source.clone(),
                 spec.clone(),
                 next,
                 tables.to_vec(),

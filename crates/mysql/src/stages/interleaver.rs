@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use peer_flow::error::FlowError;
 use peer_replication::copy::{CopyState, CopyTable, DiscardReason, RouteError};
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{PreparedWait, Remedy};
 use peer_replication::stream::{
     BinlogPosition, CopyRow, Item, LogDetails, Origin, Position, ReaderEvent, RowLocation, TransactionId, TransactionSet, TxnPart,
@@ -17,6 +16,7 @@ use peer_replication::stream::{
 use peer_schema::row::{Change, Key, RowError, memory_bytes};
 use peer_schema::table::{SchemaId, TableSchema};
 
+use crate::connector::Database;
 use crate::error::{Error, Fix};
 use crate::error_fix::RESYNC;
 use crate::flavor::Flavor;
@@ -94,7 +94,7 @@ struct PreparedXa {
 
 impl Interleaver {
     /// Creates an interleaver for a stream that begins after `from`; `copy` is the target's copy progress for each table.
-    pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
+    pub fn new(source: &Database, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
         Self {
             copy: CopyState::new(tables, copy),
             looped_back: None,

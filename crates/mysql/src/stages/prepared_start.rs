@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
-use crate::source::binlog::prepared_search::{self, XA_RECOVER_REFUSED, is_xa_used};
+use crate::source::binlog::prepared_search::{PreparedSearch, XA_RECOVER_REFUSED, is_xa_used};
 use crate::source::binlog::xid::Xid;
 use crate::suggested_sql::end_prepared;
 
@@ -31,7 +31,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// `Waiting` if a transaction neither ends nor is found in the binlog; or the transactions cannot be listed.
-pub(crate) async fn await_prepared(session: &mut Session) -> Result<(Option<BinlogPosition>, TransactionSet), Error> {
+pub(crate) async fn await_prepared(
+    session: &mut Session,
+    search: &PreparedSearch,
+) -> Result<(Option<BinlogPosition>, TransactionSet), Error> {
     if session.ignores_binlog() {
         return Ok((None, TransactionSet::default()));
     }
@@ -43,7 +46,7 @@ pub(crate) async fn await_prepared(session: &mut Session) -> Result<(Option<Binl
     let mut left_out = TransactionSet::default();
     while !open.is_empty() {
         if Instant::now() >= deadline {
-            left_out = find_gtids(session, &open).await?;
+            left_out = find_gtids(session, search, &open).await?;
             break;
         }
         sleep(CHECK_INTERVAL).await;
@@ -57,12 +60,12 @@ pub(crate) async fn await_prepared(session: &mut Session) -> Result<(Option<Binl
 ///
 /// # Errors
 /// Same as `await_prepared`.
-pub(crate) async fn await_none(session: &mut Session) -> Result<TransactionSet, Error> {
+pub(crate) async fn await_none(session: &mut Session, search: &PreparedSearch) -> Result<TransactionSet, Error> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut open = open(session).await?;
     while !open.is_empty() {
         if Instant::now() >= deadline {
-            return find_gtids(session, &open).await;
+            return find_gtids(session, search, &open).await;
         }
         sleep(CHECK_INTERVAL).await;
         open = list(session).await?;
@@ -108,8 +111,8 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
 ///
 /// # Errors
 /// `Waiting` if the binlog no longer contains them.
-pub(crate) async fn find_gtids(session: &mut Session, open: &[Xid]) -> Result<TransactionSet, Error> {
-    if let Some(found) = prepared_search::find(session, open).await? {
+pub(crate) async fn find_gtids(session: &mut Session, search: &PreparedSearch, open: &[Xid]) -> Result<TransactionSet, Error> {
+    if let Some(found) = search.find(session, open).await? {
         return Ok(found);
     }
     let names: Vec<String> = open.iter().map(|xid| format!("`{xid}`")).collect();

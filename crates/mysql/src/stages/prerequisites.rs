@@ -12,6 +12,7 @@ use peer_replication::diagnostic::{Disposition, Faults};
 use peer_replication::job::{JobSpec, Task};
 use peer_schema::sql::name::TableName;
 
+use crate::connector::Connector;
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
@@ -23,10 +24,10 @@ use crate::{credentials, preflight};
 ///
 /// # Errors
 /// Same as `require_source`, or the database is unreachable from this peer.
-pub fn precheck_source(spec: &JobSpec) -> BoxFuture<'_, Result<(), FlowError>> {
+pub fn precheck_source<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture<'a, Result<(), FlowError>> {
     Box::pin(async move {
-        credentials::permit(spec, Task::Source)?;
-        let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
+        credentials::permit(connector, spec, Task::Source)?;
+        let mut session = session::connect(&ReplicaSet::of(connector, &spec.source).choose().await?).await?;
         let examined = require_source(&mut session, spec).await;
         session.close().await;
         examined
@@ -34,11 +35,11 @@ pub fn precheck_source(spec: &JobSpec) -> BoxFuture<'_, Result<(), FlowError>> {
 }
 
 /// Lists the job's tables on the source, without changing anything. Runs on a peer that may run the source task.
-pub fn plan_tables(spec: &JobSpec) -> BoxFuture<'_, TablesPlan> {
+pub fn plan_tables<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture<'a, TablesPlan> {
     Box::pin(async move {
         let inspection = async {
-            credentials::permit(spec, Task::Source)?;
-            let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
+            credentials::permit(connector, spec, Task::Source)?;
+            let mut session = session::connect(&ReplicaSet::of(connector, &spec.source).choose().await?).await?;
             let found = match tables::mapped(&mut session, spec).await? {
                 Ok(tables) => {
                     let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();

@@ -9,12 +9,12 @@ use std::collections::HashMap;
 
 use peer_flow::error::FlowError;
 use peer_replication::diagnostic::Fault;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::{Projection, ProjectionError};
 use peer_replication::stream::{Chunk, Item, TransactionId, TxnPart};
 use peer_schema::row::{Change, Row, RowError};
 use peer_schema::table::{SchemaId, TableSchema, is_computable};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::error_fix::RESYNC;
 use crate::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
@@ -50,7 +50,7 @@ impl Projector {
     ///
     /// # Errors
     /// The key of a mask is missing, or a filter does not match its table because it was built for a different one.
-    pub fn new(source: DatabaseSpec, tables: &[TableSchema]) -> Result<Self, Error> {
+    pub fn new(source: Database, tables: &[TableSchema]) -> Result<Self, Error> {
         let (mut mapped, mut computed) = (HashMap::new(), HashMap::new());
         let keys = credentials::mask_keys(&source, tables)?;
         for (at, table) in tables.iter().enumerate() {

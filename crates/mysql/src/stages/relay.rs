@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use peer_flow::disk::{FRAME_BYTES, RelayLog, RelaySegment, SegmentFile};
 use peer_flow::error::FlowError;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::TransactionSet;
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::source::binlog::delivery::{Delivery, DeliveryReceiver};
@@ -52,12 +53,12 @@ pub fn coverage(log: &RelayLog, server_uuid: &str, applied: &TransactionSet) -> 
 }
 
 /// Checks that the source's history still matches the transactions that the relay log recorded after `applied`.
-pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &TransactionSet) -> Result<(), Error> {
+pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory, applied: &TransactionSet) -> Result<(), Error> {
     let is_needed =
         |segment: &RelaySegment| segment.server_uuid == history.extent.server_uuid && !segment.gtids.is_subset_of(applied);
     match block_in_place(|| log.segments()).into_iter().rfind(is_needed) {
         Some(last) if !last.gtids.is_subset_of(&history.extent.executed) => Err(history::changed(
-            &address(history.database),
+            &address(&history.database),
             "it lacks transactions that are in the job's relay log",
         )),
         Some(last) => history.verify(&last.fingerprint).await,
@@ -78,12 +79,12 @@ pub fn record<'a>(
     log: &'a RelayLog,
     bytes_max: u64,
     sources: &'a SharedSources,
-    database: &'a DatabaseSpec,
+    database: &'a Database,
     options: ReaderOptions,
 ) -> BoxFuture<'a, Result<bool, FlowError>> {
     Box::pin(async move {
         let history = LoggedHistory {
-            database,
+            database: database.clone(),
             flavor: Flavor::default(),
             reader: options.clone(),
             extent: extent::read(database, &options.from).await?,
@@ -169,7 +170,7 @@ async fn write_segment(
 }
 
 /// Returns the events after `from` that the source has purged. The background task ends when the receiver is dropped.
-pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, from: TransactionSet) -> ReplayedEvents {
+pub(crate) fn replay(log: RelayLog, database: Database, from: TransactionSet) -> ReplayedEvents {
     let (out, events) = mpsc::channel(EVENTS_AHEAD);
     tokio::spawn(async move {
         tokio::select! {
@@ -183,7 +184,7 @@ pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, from: TransactionSet
 
 async fn play(
     log: &RelayLog,
-    database: &DatabaseSpec,
+    database: &Database,
     mut from: TransactionSet,
     out: &mpsc::Sender<Result<FeedItem, Error>>,
 ) -> Result<FeedItem, Error> {

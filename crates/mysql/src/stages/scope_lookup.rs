@@ -21,6 +21,7 @@ use peer_schema::table::TableSchema;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use crate::connector::Database;
 use crate::credentials;
 use crate::error::Error;
 use crate::schema::inspect;
@@ -61,6 +62,7 @@ impl AwaitedBacklog {
 /// A lookup on the source for a change to the job's set of tables.
 #[derive(Debug)]
 pub struct ScopeLookup {
+    source: Database,
     session: Session,
     reader: DefinitionReader,
     form: PositionForm,
@@ -85,18 +87,20 @@ impl ScopeLookup {
     /// # Errors
     /// The source cannot be queried, or has a table that cannot be replicated.
     pub async fn begin(
+        source: Database,
         spec: JobSpec,
         next: JobScope,
         known: Vec<TableSchema>,
         source_uuid: String,
         processed: TransactionSet,
     ) -> Result<Self, Error> {
-        let mut session = session::connect(&spec.source.endpoint).await?;
+        let mut session = session::connect(&source).await?;
         check_server(session.address(), session.server_uuid(), &source_uuid)?;
         let form = session.flavor().form_of(&processed);
         let mut lookup = Self {
             reader: DefinitionReader::from_now(&mut session, form).await?,
             form,
+            source,
             session,
             before: spec.scope(),
             spec: spec.with_scope(&next),
@@ -266,7 +270,7 @@ impl ScopeLookup {
         let Some(mut known) = known.and_then(|known| self.remapped(known, present)) else {
             return Ok(None);
         };
-        credentials::record_mask_keys(&self.spec.source.endpoint, slice::from_mut(&mut known))?;
+        credentials::record_mask_keys(&self.source, slice::from_mut(&mut known))?;
         if backlog > SEARCHED_TRANSACTIONS_MAX
             || present.is_none_or(|present| is_unchanged(&known.definition, &present.definition))
         {

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::address_check::AddressCheck;
+use crate::connector::{Connector, Database};
 use crate::error::Error;
 use crate::preflight::log_coverage::LogCoverage;
 use crate::registry::Registry;
@@ -30,6 +31,7 @@ use crate::session::Session;
 use crate::source::binlog::dump_connection::ReaderOptions;
 use crate::source::binlog::dumps::{DumpIdentities, Dumps};
 use crate::source::binlog::heartbeat;
+use crate::source::binlog::prepared_search::PreparedSearch;
 use crate::source::replica_set::ReplicaSet;
 use crate::source::session::{self, check_server};
 
@@ -48,7 +50,9 @@ const START_TIME_MAX: Duration = Duration::from_secs(1);
 /// The sources that the jobs of one peer read.
 #[derive(Clone)]
 pub struct SharedSources {
+    connector: Connector,
     ids: DumpIdentities,
+    prepared_search: PreparedSearch,
     /// The key is the login, the server's UUID and the form of the jobs' positions.
     sources: Registry<(DatabaseSpec, String, PositionForm), SharedSource>,
     starts: Registry<String, Semaphore>,
@@ -58,15 +62,25 @@ pub struct SharedSources {
 
 impl SharedSources {
     /// The replica IDs of the dumps are random, so that not even a peer with a copy of this one's data directory has the same.
-    pub fn new(cluster: &ClusterId) -> Self {
+    pub fn new(connector: Connector, cluster: &ClusterId) -> Self {
         let reader = JobId::new(JobName("shared dump".into()), Incarnation(0));
         let first = ReaderOptions::for_job(cluster, &reader, rand::random(), TransactionSet::default(), DUMP_HEARTBEAT);
         Self {
+            connector,
             ids: DumpIdentities::new(first),
+            prepared_search: PreparedSearch::default(),
             sources: Registry::default(),
             starts: Registry::default(),
             failovers: Registry::default(),
         }
+    }
+
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    pub(crate) fn prepared_search(&self) -> &PreparedSearch {
+        &self.prepared_search
     }
 
     /// Waits until a job may start on this server, so that the jobs of a restarted peer do not use up the server's connections.
@@ -83,9 +97,9 @@ impl SharedSources {
     }
 
     /// Returns the source to which `session` is connected. `database` is the login of that session.
-    pub(crate) fn join(&self, database: &DatabaseSpec, session: &Session, form: PositionForm) -> Arc<SharedSource> {
+    pub(crate) fn join(&self, database: &Database, session: &Session, form: PositionForm) -> Arc<SharedSource> {
         let server_uuid = session.server_uuid().to_owned();
-        let key = (database.clone(), server_uuid.clone(), form);
+        let key = (database.spec().clone(), server_uuid.clone(), form);
         self.sources.get_or_create(key, SharedSource::is_running, || {
             SharedSource::start(
                 Dumps::new(database.clone(), session.flavor(), self.ids.clone()),
@@ -101,7 +115,7 @@ impl SharedSources {
         let failover = self
             .failovers
             .get_or_create((source.servers(), current.clone()), is_pending, || {
-                let servers = ReplicaSet::of(source);
+                let servers = ReplicaSet::of(&self.connector, source);
                 let current = current.clone();
                 async move { servers.superseded(&current).await }.boxed().shared()
             });

@@ -31,6 +31,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
+use crate::connector::Database;
 use crate::credentials;
 use crate::error::Error;
 use crate::preflight::log_coverage;
@@ -82,6 +83,7 @@ impl Source for MysqlSource {
                 reader: ReaderOptions::for_job(&self.cluster_id, &job.id, 0, TransactionSet::default(), DUMP_HEARTBEAT),
                 may_fail_over: job.spec.source.may_fail_over(),
                 relay: self.relay,
+                prepared_search: self.sources.prepared_search().clone(),
             },
             spec: job.spec,
             sources: self.sources,
@@ -117,14 +119,18 @@ struct SourceStages<'a> {
 }
 
 impl SourceStages<'_> {
+    fn database(&self) -> Database {
+        self.sources.connector().database(self.spec.database(Task::Source))
+    }
+
     /// Reads the source's primary until a different server becomes the primary.
     async fn run(mut self, progress: Progress) -> Result<Infallible, FlowError> {
-        credentials::permit(&self.spec, Task::Source)?;
+        credentials::permit(self.sources.connector(), &self.spec, Task::Source)?;
         self.permit_tables(&progress.tables, &progress.catalog)?;
         let turn = self.sources.start_turn(&self.spec.source.endpoint).await;
         let configured = self.spec.source.clone();
-        let server = ReplicaSet::of(&configured).choose().await?;
-        self.spec.source.endpoint = server.clone();
+        let server = ReplicaSet::of(self.sources.connector(), &configured).choose().await?;
+        self.spec.source.endpoint = server.spec().clone();
         self.watches.server.send_replace(Some(address(&server)));
         tokio::select! {
             failed = self.read(progress, turn) => failed,
@@ -134,7 +140,7 @@ impl SourceStages<'_> {
 
     async fn read(&self, progress: Progress, turn: AbortOnDropHandle<()>) -> Result<Infallible, FlowError> {
         compile_patterns(&self.spec.selection).await?;
-        let endpoint = &self.spec.source.endpoint;
+        let endpoint = &self.database();
         let mut session = session::connect(endpoint).await?;
         let is_fresh = progress.is_fresh();
         // Check the job as a pending update will leave it, because the update may remove the cause of a failure. The stream
@@ -231,7 +237,7 @@ impl SourceStages<'_> {
             }
         }
         let spec = self.spec.with_scope(&next);
-        credentials::permit(&spec, Task::Source)?;
+        credentials::permit(self.sources.connector(), &spec, Task::Source)?;
         compile_patterns(&spec.selection).await?;
         let change = source_start::restart(session, &spec, &known, &self.history, tables_read).await?;
         mask_guard::check_scope_change(&change, &known_tables.unwrap_or_default(), &self.spec.scope().selector())?;
@@ -247,7 +253,7 @@ impl SourceStages<'_> {
     /// because it comes from the sink, which may run in another site.
     fn permit_tables(&self, tables: &[TableSchema], catalog: &Catalog) -> Result<(), Error> {
         let tables = tables.iter().chain(catalog.ghosts().iter().map(|ghost| &ghost.definition));
-        credentials::permit_schemas(&self.spec.source.endpoint, tables.map(|table| table.name.schema.as_str()))
+        credentials::permit_schemas(&self.database(), tables.map(|table| table.name.schema.as_str()))
     }
 
     /// Repeats the stream's startup checks for the tables that a schema change renamed or altered.
@@ -268,7 +274,7 @@ impl SourceStages<'_> {
 
     async fn check_circular(&self, tables: &[TableSchema], target_uuid: &str) -> Result<(), FlowError> {
         if !tables.is_empty() {
-            let mut session = session::connect(&self.spec.source.endpoint).await?;
+            let mut session = session::connect(&self.database()).await?;
             source_start::check_circular(&mut session, &self.spec, tables, target_uuid, &*self.guard).await?;
             session.close().await;
         }
@@ -283,7 +289,7 @@ impl SourceStages<'_> {
         scope: Scope,
         unfinished: TransactionSet,
     ) -> Result<Infallible, FlowError> {
-        let endpoint = &self.spec.source.endpoint;
+        let endpoint = &self.database();
         let (events_out, events) = channel(self.budget_bytes, QUEUE_ITEMS);
         let mut reading = JoinSet::new();
         let pump = Pump::new(ReaderSeries::new(&self.task), self.spill.clone(), events_out);
@@ -319,6 +325,7 @@ impl SourceStages<'_> {
             copy_held: self.copy_held.clone(),
             view: self.watches.view.clone(),
             spec: self.spec.clone(),
+            source: endpoint.clone(),
             source_uuid: start.source_uuid.clone(),
             copy_from: start.copy_from.clone(),
             catalog: start.catalog.clone(),
@@ -347,7 +354,7 @@ impl SourceStages<'_> {
         scope: Scope,
         urgency: Urgency,
     ) -> Result<BinlogReader, FlowError> {
-        let endpoint = &self.spec.source.endpoint;
+        let endpoint = &self.database();
         let mut session = session::connect(endpoint).await?;
         check_server(session.address(), session.server_uuid(), &start.source_uuid)?;
         let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;

@@ -13,7 +13,7 @@ use peer_replication::check::finding::Severity;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{GuardContext, circular};
 use peer_replication::job::skip::SKIPS_MAX;
-use peer_replication::job::{DefinitionProgress, JobSpec, StartPoint};
+use peer_replication::job::{DefinitionProgress, JobSpec, StartPoint, Task};
 use peer_replication::stream::{
     BinlogPosition, Catalog, CopyPlan, CopyRow, Item, NewPosition, Position, PositionForm, Progress, Replacement, Resumption,
     ScopeChange, TransactionSet, TxnPart,
@@ -32,7 +32,7 @@ use crate::session::Session;
 use crate::source::binlog::dump_connection::ReaderOptions;
 use crate::source::binlog::history::{self, LoggedHistory};
 use crate::source::binlog::positions::{self, binlog_end};
-use crate::source::binlog::prepared_search::is_xa_used;
+use crate::source::binlog::prepared_search::{PreparedSearch, is_xa_used};
 use crate::source::binlog::{extent, listing, origin_mark, start_definitions, start_position};
 use crate::source::definitions::{self, Definitions};
 use crate::source::tables;
@@ -96,17 +96,13 @@ pub(crate) struct SourceHistory {
     pub relay: Option<RelayLog>,
     /// The identity under which the job reads the binary log.
     pub reader: ReaderOptions,
+    pub prepared_search: PreparedSearch,
 }
 
 impl SourceHistory {
-    async fn logged<'a>(
-        &self,
-        session: &mut Session,
-        spec: &'a JobSpec,
-        position: &Position,
-    ) -> Result<LoggedHistory<'a>, Error> {
+    async fn logged(&self, session: &mut Session, spec: &JobSpec, position: &Position) -> Result<LoggedHistory, Error> {
         Ok(LoggedHistory {
-            database: &spec.source.endpoint,
+            database: session.connector().database(spec.database(Task::Source)),
             reader: self.reader.clone(),
             flavor: session.flavor(),
             extent: extent::query(session, position.gtids()).await?,
@@ -305,13 +301,13 @@ async fn begin(
 ) -> Result<Start, Error> {
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
     let Definitions { executed, tables } = if spec.source.start.is_explicit() {
-        explicit_start(session, spec, &source.reader).await?
+        explicit_start(session, spec, source).await?
     } else {
-        current_definitions(session, spec, is_copied, tables_read).await?
+        current_definitions(session, spec, &source.prepared_search, is_copied, tables_read).await?
     };
     let (copy, copy_from, executed) = if is_copied {
         let copy = copy_rows(session, &tables).await?;
-        let (copy_from, prepared) = prepared_start::await_prepared(session).await?;
+        let (copy_from, prepared) = prepared_start::await_prepared(session, &source.prepared_search).await?;
         (copy, copy_from, executed.subtract(&prepared))
     } else {
         (Vec::new(), None, executed)
@@ -353,6 +349,7 @@ async fn begin(
 async fn current_definitions(
     session: &mut Session,
     spec: &JobSpec,
+    search: &PreparedSearch,
     is_copied: bool,
     tables_read: &watch::Sender<Option<DefinitionProgress>>,
 ) -> Result<Definitions, Error> {
@@ -368,7 +365,7 @@ async fn current_definitions(
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            let prepared = prepared_start::find_gtids(session, &open).await?;
+            let prepared = prepared_start::find_gtids(session, search, &open).await?;
             return Ok(Definitions {
                 executed: found.executed.subtract(&prepared),
                 ..found
@@ -380,9 +377,10 @@ async fn current_definitions(
 
 /// Returns the start position that the job specifies, and the tables that existed there. The server must still have the binlog
 /// after that position.
-async fn explicit_start(session: &mut Session, spec: &JobSpec, reader: &ReaderOptions) -> Result<Definitions, Error> {
-    let database = &spec.source.endpoint;
-    let prepared = prepared_start::await_none(session).await?;
+async fn explicit_start(session: &mut Session, spec: &JobSpec, source: &SourceHistory) -> Result<Definitions, Error> {
+    let database = &session.connector().database(spec.database(Task::Source));
+    let reader = &source.reader;
+    let prepared = prepared_start::await_none(session, &source.prepared_search).await?;
     let start = start_position::resolve(session, &spec.source.start, database, reader).await?;
     check_purged(session, &start).await?;
     let tables = tables::resolved(session, spec).await?;

@@ -37,7 +37,7 @@ pub(super) async fn start(
             let poll = source.poll_after(polled_at).await?;
             polled_at = poll.began_at;
             if let Some(coverage) = &poll.coverage {
-                credentials::permit(&spec, Task::Source)?;
+                credentials::permit(source.dumps().database().connector(), &spec, Task::Source)?;
                 coverage.require(&spec)?;
             }
             if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {

@@ -10,12 +10,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use peer_replication::ddl::mask_guard;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::verify::outline::TableOutline;
 use peer_replication::verify::{RowsRequest, RowsResponse, TableSummary};
 use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
+use crate::connector::Database;
 use crate::credentials;
 use crate::error::Error;
 use crate::schema::inspect;
@@ -46,7 +46,7 @@ struct IdleDigesters {
 
 #[derive(Debug)]
 struct IdleReader {
-    spec: DatabaseSpec,
+    spec: Database,
     reader: ChunkReader,
     since: Instant,
 }
@@ -54,12 +54,12 @@ struct IdleReader {
 /// A connection that digests rows of one table.
 #[derive(Debug)]
 pub(crate) struct PooledDigester {
-    spec: DatabaseSpec,
+    spec: Database,
     digester: RowDigester,
 }
 
 impl PooledDigester {
-    fn new(spec: &DatabaseSpec, mut reader: ChunkReader, table: &TableSchema) -> Result<Self, Error> {
+    fn new(spec: &Database, mut reader: ChunkReader, table: &TableSchema) -> Result<Self, Error> {
         if !reader.session().allowed_schemas().allows(&table.name.schema) {
             return Err(credentials::forbidden_schema(spec, &table.name.schema));
         }
@@ -81,7 +81,7 @@ impl DigesterPool {
     /// Same as `RowDigester::answer`.
     pub fn answer<'a>(
         &'a self,
-        spec: &'a DatabaseSpec,
+        spec: &'a Database,
         table: &'a TableSchema,
         rows: &'a RowsRequest,
     ) -> BoxFuture<'a, Result<RowsResponse, Error>> {
@@ -109,7 +109,7 @@ impl DigesterPool {
     ///
     /// # Errors
     /// Same as [`RowDigester::answer`].
-    pub(crate) async fn summarize(&self, spec: &DatabaseSpec, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
+    pub(crate) async fn summarize(&self, spec: &Database, tables: &[TableSchema]) -> Result<Vec<TableSummary>, Error> {
         let Some(first) = tables.first() else { return Ok(Vec::new()) };
         let mut lent = self.acquire(spec, first).await?;
         let mut digests = Vec::new();
@@ -136,7 +136,7 @@ impl DigesterPool {
     ///
     /// # Errors
     /// The database cannot be reached.
-    pub(crate) async fn acquire(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<PooledDigester, Error> {
+    pub(crate) async fn acquire(&self, spec: &Database, table: &TableSchema) -> Result<PooledDigester, Error> {
         let mut idle = self.take(spec);
         if let Some(known) = &mut idle
             && known.since.elapsed() > IDLE_CERTAIN
@@ -156,7 +156,7 @@ impl DigesterPool {
     /// still be pending.
     pub(crate) fn release(&self, lent: PooledDigester) {
         let mut idle = self.0.lock();
-        if idle.all.iter().filter(|known| known.spec == lent.spec).count() >= IDLE_READERS_MAX {
+        if idle.all.iter().filter(|known| known.spec.spec() == lent.spec.spec()).count() >= IDLE_READERS_MAX {
             return;
         }
         idle.all.push(IdleReader {
@@ -169,9 +169,9 @@ impl DigesterPool {
         }
     }
 
-    fn take(&self, spec: &DatabaseSpec) -> Option<IdleReader> {
+    fn take(&self, spec: &Database) -> Option<IdleReader> {
         let mut idle = self.0.lock();
-        let at = idle.all.iter().rposition(|known| known.spec == *spec)?;
+        let at = idle.all.iter().rposition(|known| known.spec.spec() == spec.spec())?;
         Some(idle.all.remove(at))
     }
 

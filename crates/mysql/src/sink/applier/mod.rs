@@ -43,8 +43,8 @@ impl<'a> Applier<'a> {
     pub(crate) fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
+            comparer: Comparer::new(target.committer_ref().owner_ref().database().clone()),
             pipeline: ApplyPipeline::new(target, job, report),
-            comparer: Comparer::new(job.spec.sink.endpoint().clone()),
         }
     }
 

@@ -136,7 +136,7 @@ impl LocalWrites {
         let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
         let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, start.after, HEARTBEAT);
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
-        let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
+        let mut reader = BinlogReader::open(owner.database(), options, Scope::of(schemas.collect(), &[], None))
             .await?
             .with_origin_schema(&sink.meta_schema)
             .observing();

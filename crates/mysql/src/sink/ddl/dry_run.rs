@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use peer_replication::diagnostic::Disposition;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::scope::shadow_schema;
 use peer_schema::definition::{TableDefinition, unportable_columns};
 use peer_schema::quote;
@@ -23,6 +22,7 @@ use peer_schema::stable_hash::{hash64, hex256};
 use peer_schema::table::TableSchema;
 use tokio::time::Instant;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::meta_schema::{FENCE_COMMENT, MARK};
 use crate::schema::inspect;
@@ -61,7 +61,7 @@ pub(crate) struct RejectedTable {
 /// # Errors
 /// Nothing could be tested, because the account lacks the privilege to create the schema or the connection was lost.
 pub(crate) async fn dry_run(
-    endpoint: &DatabaseSpec,
+    endpoint: &Database,
     meta: &Meta,
     tables: &[TableSchema],
     limit: Duration,

@@ -21,6 +21,7 @@ use peer_schema::table::TableSchema;
 use peer_schema::table::target_table::staging_name;
 use tracing::warn;
 
+use crate::connector::{Connector, Database};
 use crate::error::Error;
 use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
@@ -51,28 +52,29 @@ impl ReportKind {
 /// The fences and the progress of jobs in one target.
 #[derive(Clone, Debug)]
 pub struct Ownership {
-    sink: MysqlSink,
+    database: Database,
     meta: Meta,
     /// Used to read fences, because a peer reads those of all jobs at once when their owner has failed.
     pool: Arc<SessionPool>,
 }
 
 impl Ownership {
-    pub fn new(sink: &MysqlSink) -> Self {
-        Self::with_pool(sink, SessionPool::new(sink.endpoint.clone()))
+    pub fn new(connector: &Connector, sink: &MysqlSink) -> Self {
+        let database = connector.database(&sink.endpoint);
+        Self::with_pool(database.clone(), &sink.meta_schema, SessionPool::new(database))
     }
 
-    pub(crate) fn with_pool(sink: &MysqlSink, pool: Arc<SessionPool>) -> Self {
+    pub(crate) fn with_pool(database: Database, meta_schema: &str, pool: Arc<SessionPool>) -> Self {
         Self {
             pool,
-            sink: sink.clone(),
-            meta: Meta::new(&sink.meta_schema),
+            database,
+            meta: Meta::new(meta_schema),
         }
     }
 
     /// Opens a session; `None` if the meta tables do not exist because no job has ever written to this target.
     async fn open(&self) -> Result<Option<Session>, Error> {
-        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let mut session = Session::connect(&self.database).await?;
         if self.meta.exists(&mut session).await? {
             return Ok(Some(session));
         }
@@ -133,7 +135,7 @@ impl Ownership {
             "SELECT CAST(IFNULL(SUM(table_rows), 0) AS UNSIGNED) FROM information_schema.tables WHERE (table_schema, table_name) IN ({})",
             names.collect::<Vec<_>>().join(", ")
         );
-        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let mut session = Session::connect(&self.database).await?;
         let rows = session.first(sql).await?;
         session.close().await;
         Ok(rows.unwrap_or_default())

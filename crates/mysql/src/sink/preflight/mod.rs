@@ -17,12 +17,13 @@ use peer_replication::check::circular::{self, rings_with};
 use peer_replication::check::finding::{Check, Finding};
 use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
 use peer_replication::diagnostic::ErrorCode;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, MysqlSink};
 use peer_replication::scope::selection::target_schemas;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
+use crate::connector::{Connector, Database};
+use crate::credentials;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::meta_schema::TARGET_NAME;
@@ -31,13 +32,13 @@ use crate::session::Session;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::tables::cascade_check;
 use crate::source::binlog::positions;
-use crate::{credentials, group_primaries};
 
 /// Checks the target, using what the request says about the source, the job and other jobs.
 ///
 /// # Errors
 /// Only if the connection is lost. Every other problem is reported as a finding.
 pub fn check_target<'a>(
+    connector: &'a Connector,
     sink: &'a MysqlSink,
     question: &'a CheckRequest,
     now_us: WallClock<'a>,
@@ -47,7 +48,7 @@ pub fn check_target<'a>(
         let source = question.source.as_ref();
         let mut report = CheckReport::default();
         let findings = &mut report.findings;
-        let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
+        let endpoint = &connector.database(spec.sink.endpoint()).resolve()?;
         findings.push(checks::check_secret(spec, endpoint, "target"));
         let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
             findings.push(pair::check_endpoints(spec));
@@ -169,7 +170,7 @@ async fn started_tables(session: &mut Session, spec: &JobSpec) -> BTreeSet<Strin
 }
 
 /// Returns a failure if the job has a multi-level foreign key cascade that this target would not carry out completely.
-async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &SourceFacts) -> Result<Option<Finding>, Error> {
+async fn deep_cascade(session: &mut Session, endpoint: &Database, source: &SourceFacts) -> Result<Option<Finding>, Error> {
     let Some(table) = &source.deep_cascade else { return Ok(None) };
     let mut apply = ApplySession::connect(endpoint).await?;
     let accepts_row_events = apply.accepts_row_events().await;

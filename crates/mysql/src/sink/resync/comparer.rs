@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::mark_deleted;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::resync::ownership::{OtherWriters, OwnedRows};
 use peer_replication::resync::{ListingMatch, RowHasher, SummaryMatch};
 use peer_replication::stream::{ComparedChunk, CopyRow, ResyncAnswer, ResyncStep, RowHash, StepContent};
@@ -19,6 +18,7 @@ use peer_schema::row::{Change, Key, Row};
 use peer_schema::table::ColumnRole;
 use tokio::time::sleep;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::sink::conflicts::local_writes::ChangeKind;
 use crate::sink::conflicts::stale_tables::StaleTable;
@@ -42,7 +42,7 @@ const YIELD_DELAY: Duration = Duration::from_millis(200);
 /// Lives as long as one stream.
 #[derive(Debug)]
 pub(crate) struct Comparer {
-    endpoint: DatabaseSpec,
+    endpoint: Database,
     /// `None` while no table is being resynchronized.
     reader: Option<ChunkReader>,
     /// The number of surplus rows that were left, for each chunk that has been listed but not written yet.
@@ -70,7 +70,7 @@ struct Surplus<'a> {
 }
 
 impl Comparer {
-    pub(crate) fn new(endpoint: DatabaseSpec) -> Self {
+    pub(crate) fn new(endpoint: Database) -> Self {
         Self {
             endpoint,
             reader: None,

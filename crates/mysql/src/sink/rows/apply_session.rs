@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::sql::name::TableName;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::FAILING_EXPRESSION;
 use crate::schema::inspect;
@@ -119,7 +119,7 @@ enum Role {
 }
 
 impl ApplySession {
-    pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
+    pub async fn connect(spec: &Database) -> Result<Self, Error> {
         let mut session = Session::connect_for_rows(spec).await?;
         session.configure(SessionPurpose::WriteRows).await?;
         session.keep_alive();

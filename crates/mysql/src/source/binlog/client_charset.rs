@@ -3,9 +3,9 @@
 //! `reader` uses this for statements that the assembler cannot decode. Only MySQL knows its own conversions. A text that does not
 //! survive the round trip byte for byte is left unchanged.
 
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::definition::SqlCollation;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::statement::Statement;
@@ -15,7 +15,7 @@ use crate::source::session;
 const BYTES_MAX: usize = 1 << 20;
 
 /// Returns the statement in UTF-8; `None` if it cannot be converted, or if its meaning would change.
-pub(crate) async fn convert_to_utf8(database: &DatabaseSpec, statement: &Statement<'_>) -> Result<Option<String>, Error> {
+pub(crate) async fn convert_to_utf8(database: &Database, statement: &Statement<'_>) -> Result<Option<String>, Error> {
     if statement.text().len() > BYTES_MAX {
         return Ok(None);
     }

@@ -10,13 +10,12 @@ use std::time::Duration;
 use mysql_common::constants::CapabilityFlags;
 use mysql_common::packets::binlog_request::BinlogRequest;
 use mysql_common::packets::{ComRegisterSlave, GnoInterval, Sid, Tag};
-use peer_flow::login::credentials::credentials_of;
 use peer_replication::ids::{ClusterId, JobId};
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::{DumpStart, FIRST_EVENT, PositionForm, SourceId, TransactionSet};
 use peer_schema::stable_hash::{hash64, uuid_of};
 use tokio::time::timeout;
 
+use crate::connector::Database;
 use crate::error::{Error, REGISTER};
 use crate::flavor::Flavor;
 use crate::login::{ClientOptions, PendingLogin, serialized};
@@ -84,7 +83,7 @@ impl std::fmt::Debug for DumpConnection {
 }
 
 impl DumpConnection {
-    pub(crate) async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
+    pub(crate) async fn connect(spec: &Database) -> Result<Self, Error> {
         let terms = ClientOptions {
             capabilities: CapabilityFlags::CLIENT_PROTOCOL_41
                 | CapabilityFlags::CLIENT_SECURE_CONNECTION
@@ -93,9 +92,9 @@ impl DumpConnection {
                 | CapabilityFlags::CLIENT_PLUGIN_AUTH,
             packet_bytes_max: PACKET_BYTES_MAX,
         };
-        let credentials = credentials_of(spec)?;
+        let credentials = spec.credentials()?;
         let server = PendingLogin::connect(spec, credentials.socket()).await?;
-        let entered = server.log_in(&credentials, terms).await?;
+        let entered = server.log_in(&credentials, spec.connector().tls_offers(), terms).await?;
         Ok(Self {
             packets: entered.packets,
             feed: DumpFeed::new(),
@@ -177,7 +176,7 @@ impl DumpConnection {
 }
 
 /// Connects, and asks for everything that is not in `options.from`.
-pub(crate) async fn open_dump(database: &DatabaseSpec, flavor: Flavor, options: &ReaderOptions) -> Result<DumpConnection, Error> {
+pub(crate) async fn open_dump(database: &Database, flavor: Flavor, options: &ReaderOptions) -> Result<DumpConnection, Error> {
     let mut start = DumpStart::of(&options.from, flavor.form_of(&options.from));
     if matches!(start, DumpStart::Domains(_)) {
         let mut session = session::connect(database).await?;
@@ -194,7 +193,7 @@ pub(crate) async fn open_dump(database: &DatabaseSpec, flavor: Flavor, options: 
 
 /// Like `open_dump`, but with an explicit start.
 pub(crate) async fn open_dump_at(
-    database: &DatabaseSpec,
+    database: &Database,
     flavor: Flavor,
     options: &ReaderOptions,
     start: &DumpStart,

@@ -8,12 +8,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::uuid_of;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::source::binlog::delivery::{self, DeliveryReceiver};
@@ -70,7 +71,7 @@ impl DumpIdentities {
 
 #[derive(Debug)]
 pub(crate) struct Dumps {
-    database: DatabaseSpec,
+    database: Database,
     flavor: Flavor,
     ids: DumpIdentities,
     running: Mutex<Vec<Weak<Dump>>>,
@@ -91,7 +92,7 @@ struct DumpState {
 }
 
 impl Dumps {
-    pub(crate) fn new(database: DatabaseSpec, flavor: Flavor, ids: DumpIdentities) -> Arc<Self> {
+    pub(crate) fn new(database: Database, flavor: Flavor, ids: DumpIdentities) -> Arc<Self> {
         Arc::new(Self {
             database,
             flavor,
@@ -100,7 +101,7 @@ impl Dumps {
         })
     }
 
-    pub(crate) fn database(&self) -> &DatabaseSpec {
+    pub(crate) fn database(&self) -> &Database {
         &self.database
     }
 

@@ -1,9 +1,9 @@
 //! Which transactions a server has in its binlog, and for how long it keeps them.
 
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::TransactionSet;
 use peer_replication::stream::retention::BinlogExtent;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::hosting::Hosting;
 use crate::session::Session;
@@ -26,7 +26,7 @@ pub(crate) enum Retention {
 ///
 /// # Errors
 /// The server is unreachable or refuses the query.
-pub async fn read(database: &DatabaseSpec, position: &TransactionSet) -> Result<BinlogExtent, Error> {
+pub async fn read(database: &Database, position: &TransactionSet) -> Result<BinlogExtent, Error> {
     let mut session = session::connect(database).await?;
     let mut extent = query(&mut session, position).await?;
     session.detect_hosting().await?;

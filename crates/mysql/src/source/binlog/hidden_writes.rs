@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 
 use peer_replication::ddl::row_statement::analyse;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::{Escapes, SqlToken, characters, tokens};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::session::Session;
@@ -141,7 +141,7 @@ impl HiddenWrites {
     /// Checks the tables of the statement that ends at `position` on the server `server_uuid`. Cancel-safe.
     pub(crate) async fn check(
         &mut self,
-        database: &DatabaseSpec,
+        database: &Database,
         server_uuid: &str,
         tables: &OtherTables,
         position: &BinlogPosition,

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use peer_replication::diagnostic::{ErrorCode, Fault};
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::retention::BinlogExtent;
 use peer_replication::stream::{DumpStart, FIRST_EVENT, Fingerprint, TransactionId, TransactionSet};
 use peer_replication::text::wall_time::rfc3339;
 use tokio::time::timeout;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::session::Session;
@@ -21,8 +22,8 @@ use crate::source::binlog::marks::{Mark, TransactionMarks};
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server whose history is checked, with the replica identity used to read its binary log.
-pub(crate) struct LoggedHistory<'a> {
-    pub database: &'a DatabaseSpec,
+pub(crate) struct LoggedHistory {
+    pub database: Database,
     pub flavor: Flavor,
     pub reader: ReaderOptions,
     pub extent: BinlogExtent,
@@ -35,7 +36,7 @@ struct LoggedTransaction {
     is_empty: bool,
 }
 
-impl LoggedHistory<'_> {
+impl LoggedHistory {
     /// Returns the fingerprint of a job that begins after `start`. Purged transactions are not part of it.
     pub(crate) async fn fingerprint(&self, start: &TransactionSet) -> Result<Fingerprint, Error> {
         let mut fingerprint = Fingerprint::default();
@@ -85,7 +86,7 @@ impl LoggedHistory<'_> {
                         )
                     }
                 };
-                return Err(changed(&address(self.database), &found));
+                return Err(changed(&address(&self.database), &found));
             }
         }
         Ok(())
@@ -124,7 +125,7 @@ impl LoggedHistory<'_> {
 
     async fn find(&self, gtid: &TransactionId) -> Result<LoggedTransaction, Error> {
         let start = DumpStart::at(gtid, &self.extent.executed);
-        let mut dump = open_dump_at(self.database, self.flavor, &self.reader, &start).await?;
+        let mut dump = open_dump_at(&self.database, self.flavor, &self.reader, &start).await?;
         let found = timeout(SEARCH_TIMEOUT, self.read(&mut dump, gtid)).await;
         dump.close().await;
         found.unwrap_or_else(|_| Err(self.not_found(gtid)))
@@ -167,7 +168,7 @@ impl LoggedHistory<'_> {
 
     fn not_found(&self, gtid: &TransactionId) -> Error {
         Error::lost(
-            address(self.database),
+            address(&self.database),
             format!("the binlog dump did not deliver transaction {gtid}"),
         )
     }

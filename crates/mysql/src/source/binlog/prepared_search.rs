@@ -5,6 +5,7 @@
 //! reads whole binlog files with SHOW BINLOG EVENTS, newest first.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use peer_replication::stream::{PositionForm, TransactionId, TransactionSet};
@@ -21,46 +22,55 @@ pub(crate) const XA_RECOVER_REFUSED: u16 = 1401;
 /// jobs start despite older prepared transactions, but costs the source more (guess: about ten seconds of one core).
 const SEARCH_BYTES_MAX: u64 = 256 << 20;
 
-/// The server and the transactions of the last unsuccessful search. They are cached because a waiting job retries repeatedly, and
-/// searching for the same XA PREPARE events again would fail again.
-static NOT_FOUND: Mutex<Option<(String, Vec<String>)>> = Mutex::new(None);
-
 /// Whether any XA statement has run since the server started.
 pub(crate) async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
     let counts: Vec<(String, u64)> = session.rows("SHOW GLOBAL STATUS LIKE 'Com\\_xa\\_%'").await?;
     Ok(counts.iter().any(|(name, count)| name != "Com_xa_recover" && *count > 0))
 }
 
-/// Returns the GTIDs of these prepared transactions. Returns `None` if any of their XA PREPARE events is not in the newest part
-/// of the binlog.
-pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<TransactionSet>, Error> {
-    let form = positions::preferred_form(session).await?;
-    let mut missing: BTreeMap<String, Option<TransactionId>> =
-        open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
-    let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());
-    if *NOT_FOUND.lock() == Some(question.clone()) {
-        return Ok(None);
-    }
-    let mut found = TransactionSet::default();
-    let mut bytes = 0;
-    for (name, size) in listing::files(session).await?.into_iter().rev() {
-        bytes += size;
-        if missing.is_empty() || (bytes > SEARCH_BYTES_MAX && bytes > size) {
-            break;
+/// A server's UUID, and the XA PREPARE statements that are searched for on it.
+type Question = (String, Vec<String>);
+
+/// A peer's searches. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PreparedSearch {
+    /// The last unsuccessful search. It is cached because a waiting job retries repeatedly, and searching for the same XA PREPARE
+    /// events again would fail again.
+    not_found: Arc<Mutex<Option<Question>>>,
+}
+
+impl PreparedSearch {
+    /// Returns the GTIDs of these prepared transactions; `None` if any of their XA PREPARE events is not in the newest part
+    /// of the binlog.
+    pub(crate) async fn find(&self, session: &mut Session, open: &[Xid]) -> Result<Option<TransactionSet>, Error> {
+        let form = positions::preferred_form(session).await?;
+        let mut missing: BTreeMap<String, Option<TransactionId>> =
+            open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
+        let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());
+        if *self.not_found.lock() == Some(question.clone()) {
+            return Ok(None);
         }
-        match search_file(session, &name, form, &mut missing).await {
-            // The server cannot show the rest of this file. An XID may have been reused in that part, so a match in an older file
-            // would be unreliable.
-            Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => break,
-            other => other?,
+        let mut found = TransactionSet::default();
+        let mut bytes = 0;
+        for (name, size) in listing::files(session).await?.into_iter().rev() {
+            bytes += size;
+            if missing.is_empty() || (bytes > SEARCH_BYTES_MAX && bytes > size) {
+                break;
+            }
+            match search_file(session, &name, form, &mut missing).await {
+                // The server cannot show the rest of this file. An XID may have been reused in that part, so a match in an older
+                // file would be unreliable.
+                Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => break,
+                other => other?,
+            }
+            missing.retain(|_, gtid| gtid.take().is_none_or(|gtid| !found.add(&gtid)));
         }
-        missing.retain(|_, gtid| gtid.take().is_none_or(|gtid| !found.add(&gtid)));
+        if missing.is_empty() {
+            return Ok(Some(found));
+        }
+        *self.not_found.lock() = Some(question);
+        Ok(None)
     }
-    if missing.is_empty() {
-        return Ok(Some(found));
-    }
-    *NOT_FOUND.lock() = Some(question);
-    Ok(None)
 }
 
 /// Records the last XA PREPARE of each XID, because XIDs can be reused.

@@ -4,9 +4,10 @@
 //! After an error the reader is unusable, and a new one starts after the last applied transaction.
 
 use peer_replication::job::SinkSpec;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::{BinlogPosition, ReaderEvent, TransactionSet};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::schema::cascades::has_unlogged_cascades;
 use crate::session::Session;
@@ -24,7 +25,7 @@ use crate::source::session;
 pub struct BinlogReader {
     entries: Subscription,
     /// Connection settings for additional sessions, which ask the server to convert text or resolve a time zone.
-    database: DatabaseSpec,
+    database: Database,
     assembler: Assembler,
     hidden_writes: HiddenWrites,
     is_over: bool,
@@ -33,7 +34,7 @@ pub struct BinlogReader {
 impl BinlogReader {
     /// Opens a dump that is shared with no other reader, and reports every transaction that is not in `options.from`. The
     /// server's response arrives with the first `next`.
-    pub async fn open(database: &DatabaseSpec, options: ReaderOptions, scope: Scope) -> Result<Self, Error> {
+    pub async fn open(database: &Database, options: ReaderOptions, scope: Scope) -> Result<Self, Error> {
         let mut session = session::connect(database).await?;
         let scope = scope_on_server(&mut session, scope).await?;
         let from = options.from.clone();

@@ -11,13 +11,13 @@ use peer_replication::ddl::statement::{self, DdlStatement};
 use peer_replication::ddl::{ReplicatedNames, TableImpact};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::redactable;
 use peer_replication::scope::TableSelector;
 use peer_replication::stream::{BinlogPosition, TransactionSet, is_at_or_after};
 use peer_replication::text::wall_time::rfc3339;
 use peer_schema::sql::name::TableName;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
@@ -39,7 +39,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) async fn check(
     session: &mut Session,
     spec: &JobSpec,
-    database: &DatabaseSpec,
+    database: &Database,
     reader: &ReaderOptions,
     start: &TransactionSet,
     tables: &[TableName],

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use peer_replication::job::StartPoint;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::{BinlogPosition, DumpStart, FIRST_EVENT, PositionForm, SourceId, TransactionSet, is_at_or_after};
 use peer_replication::text::wall_time::rfc3339;
 use tokio::time::timeout;
 use tracing::info;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::dump_connection::{DumpConnection, ReaderOptions, explain, open_dump_at};
@@ -32,7 +32,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 pub(crate) async fn resolve(
     session: &mut Session,
     start: &StartPoint,
-    database: &DatabaseSpec,
+    database: &Database,
     reader: &ReaderOptions,
 ) -> Result<TransactionSet, Error> {
     let form = positions::preferred_form(session).await?;
@@ -197,7 +197,7 @@ pub(super) async fn next_event(dump: &mut DumpConnection, address: &str) -> Resu
 /// Searches the binary log by time.
 pub(crate) struct TimeSearch<'a> {
     pub session: &'a mut Session,
-    pub database: &'a DatabaseSpec,
+    pub database: &'a Database,
     /// The identity under which the log is read.
     pub reader: &'a ReaderOptions,
     /// The time to search for, in seconds since 1970.

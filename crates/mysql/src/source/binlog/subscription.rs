@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::job::database::address;
 use peer_replication::stream::TransactionSet;
 use tokio::sync::mpsc;
 use tracing::info;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::source::binlog::delivery::{Delivery, DeliveryReceiver};
 use crate::source::binlog::dump_connection::SERVER_ENDED_DUMP;
@@ -70,7 +71,7 @@ impl Subscription {
         })
     }
 
-    pub(crate) fn database(&self) -> &DatabaseSpec {
+    pub(crate) fn database(&self) -> &Database {
         self.dumps.database()
     }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use tokio::time::sleep;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::TIME_LIMIT_EXCEEDED;
 use crate::session::{CALL_TIMEOUT, Session};
@@ -31,13 +31,13 @@ const PROBES_PER_BATCH: u32 = 1000;
 /// Detects sessions that wait for a table, using a second connection that is opened on the first slow read.
 #[derive(Debug)]
 pub(crate) struct BlockingMonitor {
-    spec: DatabaseSpec,
+    spec: Database,
     session: Option<Session>,
     was_killed: bool,
 }
 
 impl BlockingMonitor {
-    pub(crate) fn new(spec: &DatabaseSpec) -> Self {
+    pub(crate) fn new(spec: &Database) -> Self {
         Self {
             spec: spec.clone(),
             session: None,

@@ -10,7 +10,6 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, ServerError, Value};
 use peer_replication::copy::{ReadRows, ScanPiece, ScanView};
 use peer_replication::job::ThreadLimit;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::redactable;
 use peer_replication::stream::{BinlogPosition, Position};
 use peer_replication::verify::query_timeout;
@@ -23,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use crate::canonical::{self, CanonicalError, RowEncoder, encode_key};
+use crate::connector::Database;
 use crate::error::Error;
 use crate::error_fix::{NOT_COMPUTABLE, RESYNC};
 use crate::schema::inspect;
@@ -84,7 +84,7 @@ pub enum Selected {
 
 #[derive(Debug)]
 pub struct ChunkReader {
-    spec: DatabaseSpec,
+    spec: Database,
     session: Session,
     blocking_monitor: BlockingMonitor,
     /// Number of connections lost during a read since the last successful read.
@@ -101,7 +101,7 @@ impl ChunkReader {
     ///
     /// # Errors
     /// The database cannot be reached or refuses the session's settings.
-    pub async fn open(spec: &DatabaseSpec) -> Result<Self, Error> {
+    pub async fn open(spec: &Database) -> Result<Self, Error> {
         Ok(Self {
             spec: spec.clone(),
             session: connect(spec).await?,
@@ -489,7 +489,7 @@ async fn encode_rows(
     Ok(Ok(true))
 }
 
-pub(super) async fn connect(spec: &DatabaseSpec) -> Result<Session, Error> {
+pub(super) async fn connect(spec: &Database) -> Result<Session, Error> {
     let mut session = session::connect_for_rows(spec).await?;
     session.configure(SessionPurpose::ReadRows).await?;
     Ok(session)

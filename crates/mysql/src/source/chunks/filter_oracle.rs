@@ -7,12 +7,12 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::filter::{RowFilter, set_text};
 use peer_schema::quote;
 use peer_schema::row::Value;
 use peer_schema::table::{Column, ColumnKind, SchemaId};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
@@ -37,13 +37,13 @@ pub struct FilterQuery<'a> {
 /// A connection that evaluates filters, opened on first use.
 #[derive(Debug)]
 pub struct FilterOracle {
-    spec: DatabaseSpec,
+    spec: Database,
     session: Option<Session>,
     answers: HashMap<(SchemaId, Constants), bool>,
 }
 
 impl FilterOracle {
-    pub fn new(spec: DatabaseSpec) -> Self {
+    pub fn new(spec: Database) -> Self {
         Self {
             spec,
             session: None,

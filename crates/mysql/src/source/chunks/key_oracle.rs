@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 
 use peer_replication::copy::{BoundaryOrder, KeyComparison};
-use peer_replication::job::database::DatabaseSpec;
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::quote;
 use peer_schema::row::Key;
@@ -15,6 +14,7 @@ use peer_schema::row::key::{KeyOrder, compare};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{ColumnKind, TableSchema};
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::schema::inspect;
@@ -78,7 +78,7 @@ impl BoundaryOrder for KeyOrderCache {
 /// Compares keys on the server. It connects on first use, because most jobs never need it.
 #[derive(Debug)]
 pub(crate) struct KeyOracle {
-    spec: DatabaseSpec,
+    spec: Database,
     session: Option<Session>,
     answers: KeyOrderCache,
     /// Each table's definition on the source. It is read separately, because a definition computed by a MySQL target does not
@@ -87,7 +87,7 @@ pub(crate) struct KeyOracle {
 }
 
 impl KeyOracle {
-    pub(crate) fn new(spec: DatabaseSpec) -> Self {
+    pub(crate) fn new(spec: Database) -> Self {
         Self {
             spec,
             session: None,

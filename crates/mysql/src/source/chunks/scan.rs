@@ -8,7 +8,6 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_replication::copy::{ScanPiece, ScanView, TARGET_BYTES};
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::stream::Position;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -17,6 +16,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::canonical::{self, RowEncoder};
+use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::positions;
@@ -35,7 +35,7 @@ const LOCK_MS: u32 = 700;
 
 #[derive(Debug)]
 pub struct ScanRequest {
-    pub source: DatabaseSpec,
+    pub source: Database,
     /// The server whose binary log is streamed.
     pub source_uuid: String,
     pub table: TableSchema,

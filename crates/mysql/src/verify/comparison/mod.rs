@@ -23,7 +23,6 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::Applied;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Disposition, ErrorCode};
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::redactable;
 use peer_replication::stream::TransactionSet;
 use peer_replication::verify::{
@@ -38,6 +37,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::connector::Database;
 use crate::error::Error;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::verify::limits::too_many_differences;
@@ -111,7 +111,7 @@ pub type AwaitCopy = Arc<dyn Fn(TableName) -> BoxFuture<'static, ()> + Send + Sy
 pub struct VerifyArgs {
     /// The tables, in report order. Tables that the report marks as done or excluded are skipped.
     pub tables: Vec<Arc<TableSchema>>,
-    pub target: DatabaseSpec,
+    pub target: Database,
     pub digesters: DigesterPool,
     pub query_source: QuerySource,
     pub applied: GetApplied,
