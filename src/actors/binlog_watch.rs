@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
-use peer_cluster::placement::ranking::rank;
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::error::FlowError;
 use peer_flow::metrics::BINLOG_TIME_LEFT;
 use peer_flow::timer::aligned_ticker;
@@ -55,11 +55,8 @@ pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> 
 pub(crate) fn source_peer(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
     let claim = record.claim.as_ref()?;
     let best = || {
-        rank(&record.job_spec()?, Task::Source, &view.roster)
-            .eligible
-            .into_iter()
-            .next()
-            .map(|(id, _)| id)
+        let peers = database_peers(&record.job_spec()?, Task::Source, &view.roster, Candidates::Eligible, &[]);
+        peers.ok()?.into_iter().next()
     };
     claim.source.clone().filter(|source| view.is_live(source)).or_else(best)
 }

@@ -12,8 +12,8 @@ use futures_util::stream::FuturesOrdered;
 use peer_cluster::check::cluster::{self, ProbeResult};
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::{Member, find, name_of, require_link};
-use peer_cluster::placement::JobRankings;
 use peer_cluster::placement::ranking::rank;
+use peer_cluster::placement::{Candidates, JobRankings, PEERS_TO_ASK_MAX, database_peers};
 use peer_mysql::source::binlog::{replica_uuid, server_id};
 use peer_replication::check::finding::Finding;
 use peer_replication::check::{
@@ -27,7 +27,7 @@ use peer_replication::job::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::check_request::{INSPECTION_TIMEOUT, PEERS_TO_ASK_MAX, REACH_TIMEOUT, ask, require_connected};
+use crate::actors::requests::check_request::{INSPECTION_TIMEOUT, REACH_TIMEOUT, ask, require_connected};
 use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
 
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
@@ -184,11 +184,9 @@ pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: 
 /// Returns the SHA-256 fingerprint of the certificate of a task's server, as seen by the peers that may run the task. Returns
 /// `None` if none of those peers receives a certificate.
 pub(crate) async fn server_certificate(me: &PeerContext, spec: &JobSpec, task: Task) -> Option<String> {
-    let placed = JobRankings::new(spec, &roster_for_logins(me), None, None);
-    let eligible = if task == Task::Source { placed.source } else { placed.sink }.eligible;
+    let peers = database_peers(spec, task, &roster_for_logins(me), Candidates::Eligible, &[]).ok()?;
     let question = &CheckRequest::new(CheckPart::Certificate(task), spec);
-    let asked = eligible.iter().take(PEERS_TO_ASK_MAX);
-    let mut answers: FuturesOrdered<_> = asked.map(|(peer, _)| ask(me, peer, question, REACH_TIMEOUT)).collect();
+    let mut answers: FuturesOrdered<_> = peers.iter().map(|peer| ask(me, peer, question, REACH_TIMEOUT)).collect();
     while let Some(answered) = answers.next().await {
         if let Some(digits) = answered.ok().and_then(|answered| answered.report.certificate) {
             return Some(digits);

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_ok};
-use peer_cluster::placement::ranking::{Outcome, rank};
+use futures_util::future::join_all;
 use peer_cluster::placement::reach::ServerLogin;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::{credentials, login, preflight};
@@ -17,10 +16,6 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
 use crate::transport::message::{Request, Response};
-
-/// Maximum number of peers that test their connection to the databases. This peer is always included. A higher limit covers more
-/// of a large cluster, but causes more logins.
-pub(super) const PEERS_TO_ASK_MAX: usize = 16;
 
 /// Timeout for a peer's connection test of both databases. A hanging connection takes 5 s to fail.
 pub(super) const REACH_TIMEOUT: Duration = Duration::from_secs(6);
@@ -107,29 +102,6 @@ async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckRepor
 pub(super) struct PeerResponse {
     pub(super) report: CheckReport,
     pub clock: ClockReading,
-}
-
-/// Calls `ask` concurrently for the live peers that meet a task's requirements, whether or not they have room for the task.
-/// Returns the first success, or else the last error.
-pub(super) async fn ask_any<T, F: Future<Output = Result<T, String>>>(
-    me: &PeerContext,
-    spec: &JobSpec,
-    task: Task,
-    ask: impl Fn(NodeId) -> F,
-) -> Result<T, String> {
-    let ranking = rank(spec, task, &me.roster().borrow());
-    let suitable = ranking
-        .verdicts
-        .iter()
-        .filter(|one| !matches!(one.verdict, Outcome::Dead | Outcome::Excluded));
-    let attempts: Vec<_> = suitable
-        .take(PEERS_TO_ASK_MAX)
-        .map(|one| Box::pin(ask(one.peer.clone())))
-        .collect();
-    if attempts.is_empty() {
-        return Err(ranking.unplaced_reason(task));
-    }
-    select_ok(attempts).await.map(|(answer, _)| answer)
 }
 
 /// Runs one part of a check on the given peer, which may be this peer.

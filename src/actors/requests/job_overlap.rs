@@ -6,8 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use peer_cluster::check::{guard_context, other_job};
 use peer_cluster::job_table::{JobRecord, unknown_group};
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_replication::check::circular::{self, OtherJob, Ring};
 use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
@@ -123,11 +125,12 @@ pub(crate) async fn writers_of_target(
         own: own.to_vec(),
         ..CheckRequest::new(CheckPart::Writers, spec)
     };
-    check_request::ask_any(me, spec, Task::Sink, |peer| async move {
-        let answered = check_request::ask(me, &peer, question, INSPECTION_TIMEOUT).await;
-        Ok(answered.and_then(require_connected)?.report.writers)
-    })
-    .await
+    let peers = database_peers(spec, Task::Sink, &me.roster().borrow(), Candidates::NotExcluded, &[])?;
+    let attempts = peers.iter().map(|peer| {
+        Box::pin(async move { require_connected(check_request::ask(me, peer, question, INSPECTION_TIMEOUT).await?) })
+    });
+    let (answered, _) = select_ok(attempts).await?;
+    Ok(answered.report.writers)
 }
 
 /// Returns a fault if the job is inconsistent with the rest of the job table. The job is checked against its `reverse_job`,

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use peer_cluster::cutover::Cutover;
 use peer_cluster::membership::member::name_of;
-use peer_cluster::placement::ranking::{Outcome, rank};
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_mysql::source::ReplicaSet;
 use peer_mysql::{credentials, cutover};
 use peer_replication::cutover::{ServerCommand, ServerReply};
@@ -22,8 +22,6 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::privileged;
 use crate::transport::message::{Request, Response};
 
-/// Maximum number of peers that try to reach a server concurrently.
-const PEERS_TO_ASK_MAX: usize = 16;
 /// Timeout for one request. It allows for a hanging login, which takes 5 s to fail.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for pinging the peer that served the previous request.
@@ -66,18 +64,20 @@ impl<'a> RemoteServer<'a> {
     /// No peer can reach the server. If the peers failed in different ways, an error from the server itself is preferred over a
     /// connectivity error.
     pub(crate) async fn inspect(&mut self) -> Result<ServerReply, Fault> {
-        let ranking = rank(self.spec, self.task, &self.peer.view().roster);
-        let mut verdicts = ranking.verdicts.clone();
-        verdicts.retain(|verdict| !matches!(verdict.verdict, Outcome::Dead | Outcome::Excluded));
-        let claim = self
-            .peer
-            .record(&self.spec.name)
-            .and_then(|record| record.claim.clone())
-            .unwrap_or_default();
-        verdicts.sort_by_key(|verdict| verdict.peer != claim.owner && Some(&verdict.peer) != claim.source.as_ref());
-        let asked = verdicts.iter().take(PEERS_TO_ASK_MAX);
-        let mut tries: FuturesUnordered<_> = asked
-            .map(|verdict| async { (verdict.peer.clone(), self.inspect_through(&verdict.peer).await) })
+        let claim = self.peer.record(&self.spec.name).and_then(|record| record.claim.clone());
+        let claim = claim.unwrap_or_default();
+        let running: Vec<NodeId> = claim.source.into_iter().chain([claim.owner]).collect();
+        let peers = database_peers(
+            self.spec,
+            self.task,
+            &self.peer.view().roster,
+            Candidates::NotExcluded,
+            &running,
+        )
+        .map_err(|reason| self.no_response(reason))?;
+        let mut tries: FuturesUnordered<_> = peers
+            .iter()
+            .map(|node| async { (node.clone(), self.inspect_through(node).await) })
             .collect();
         let mut faults = Vec::new();
         while let Some((node, answer)) = tries.next().await {
@@ -93,7 +93,7 @@ impl<'a> RemoteServer<'a> {
         let telling = faults
             .into_iter()
             .min_by_key(|fault| (is_transient(fault), fault.code == ErrorCode::NoPeerForDatabase));
-        Err(telling.unwrap_or_else(|| self.no_response(ranking.unplaced_reason(self.task))))
+        Err(telling.expect("at least one peer was asked"))
     }
 
     /// Inspects the server through the peer `node`.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use peer_cluster::membership::member::name_of;
-use peer_cluster::placement::JobRankings;
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_mysql::stages::prerequisites;
 use peer_replication::check::TablesPlan;
 use peer_replication::check::overlap::JobTableInfo;
@@ -24,10 +24,11 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(6);
 /// Returns the tables that a job currently selects, as read by the highest-ranked peer for its source task.
 pub(crate) async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
     let roster = me.roster().borrow().clone();
-    let placed = JobRankings::new(spec, &roster, None, None);
-    let Some((peer, _)) = placed.source.eligible.first() else {
-        return unknown(spec, &placed.source.unplaced_reason(Task::Source));
+    let peers = match database_peers(spec, Task::Source, &roster, Candidates::Eligible, &[]) {
+        Ok(peers) => peers,
+        Err(reason) => return unknown(spec, &reason),
     };
+    let peer = &peers[0];
     let name = name_of(&roster, peer);
     match timeout(PLAN_TIMEOUT, ask(me, peer, spec)).await {
         Ok(Some(plan)) => plan,

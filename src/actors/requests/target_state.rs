@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use peer_cluster::job_table::JobRecord;
-use peer_cluster::placement::JobRankings;
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{ErrorCode, Fault};
-use peer_replication::job::JobSpec;
+use peer_replication::job::{JobSpec, Task};
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
@@ -24,7 +24,7 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the other peers, which are asked concurrently.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum number of peers to ask when this peer cannot reach the target.
-const PEERS_TO_ASK_MAX: usize = 5;
+const OTHERS_MAX: usize = 5;
 
 /// Returns the job's state as stored on its target.
 ///
@@ -36,12 +36,12 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
         Err(fault) => fault,
     };
     let roster = me.roster().borrow().clone();
-    let eligible = JobRankings::new(spec, &roster, None, None).sink.eligible;
-    let others = eligible.into_iter().filter(|(id, _)| !me.is_self(id)).take(PEERS_TO_ASK_MAX);
+    let eligible = database_peers(spec, Task::Sink, &roster, Candidates::Eligible, &[]).unwrap_or_default();
+    let others = eligible.into_iter().filter(|id| !me.is_self(id)).take(OTHERS_MAX);
     let question = &Request::InspectTarget {
         job: record.name.clone(),
     };
-    let answers = others.map(|(id, _)| async move {
+    let answers = others.map(|id| async move {
         match me.request(&id, question, OTHERS_TIMEOUT).await? {
             Response::TargetSeen(inspection) => Some(inspection.into_inner()),
             // That peer does not reach the target either.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use itertools::Itertools;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
-use peer_cluster::placement::JobRankings;
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::error::FlowError;
 use peer_flow::sink::Applied;
 use peer_flow::timer::ticker;
@@ -318,7 +318,17 @@ pub(super) fn query_source(peer: &PeerHandle, spec: &JobSpec) -> QuerySource {
             let mut outcome = Err(FlowError::Ended(
                 "both sides were being compared, because no peer may run the source task",
             ));
-            for source in source_peers(&peer, &spec) {
+            let last = peer
+                .record(&spec.name)
+                .and_then(|record| record.claim.as_ref()?.source.clone());
+            let sources = database_peers(
+                &spec,
+                Task::Source,
+                &peer.view().roster,
+                Candidates::Eligible,
+                last.as_slice(),
+            );
+            for source in sources.unwrap_or_default() {
                 outcome = query_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows).await;
                 if !outcome
                     .as_ref()
@@ -364,16 +374,6 @@ async fn query_peer(
     }
 }
 
-/// Returns the peers that may read the source, beginning with the one that last ran the source task.
-fn source_peers(peer: &PeerHandle, spec: &JobSpec) -> Vec<NodeId> {
-    let last = peer
-        .record(&spec.name)
-        .and_then(|record| record.claim.as_ref()?.source.clone());
-    let mut eligible = JobRankings::new(spec, &peer.view().roster, None, None).source.eligible;
-    eligible.sort_by_key(|(id, _)| Some(id) != last.as_ref());
-    eligible.into_iter().map(|(id, _)| id).collect()
-}
-
 /// Returns whether the job was a one-time copy, without streaming, and has completed.
 fn is_finished(record: &JobRecord) -> bool {
     record.holds.values().any(|hold| hold.kind == HoldKind::Done)
@@ -383,8 +383,8 @@ fn is_finished(record: &JobRecord) -> bool {
 fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
     let view = peer.view();
     let best = || {
-        let placed = JobRankings::new(&record.job_spec()?, &view.roster, None, None);
-        placed.sink.eligible.first().map(|(id, _)| id.clone())
+        let peers = database_peers(&record.job_spec()?, Task::Sink, &view.roster, Candidates::Eligible, &[]);
+        peers.ok()?.into_iter().next()
     };
     Some(record.claim.as_ref()?.owner.clone())
         .filter(|owner| view.is_live(owner))

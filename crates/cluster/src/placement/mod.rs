@@ -2,6 +2,7 @@
 
 mod attribute_name;
 pub mod constraint;
+mod database_peers;
 mod explanation;
 mod preference;
 pub mod ranking;
@@ -9,5 +10,6 @@ pub mod reach;
 pub(crate) mod summary;
 mod version_constraint;
 
+pub use database_peers::{Candidates, PEERS_TO_ASK_MAX, database_peers};
 pub use explanation::{Explanation, Explanations};
 pub use summary::{JobRankings, VerdictTotals, explain_choice};
