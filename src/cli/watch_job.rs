@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_replication::ids::JobName;
-use peer_replication::job::TableProgress;
+use peer_replication::job::{TableProgress, TableState};
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -94,8 +94,13 @@ fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
     if let Some(work) = &view.sink.now {
         let _ = writeln!(text, "target: {}, for {}", work.what, span(work.for_ms));
     }
-    let mut open: Vec<&TableProgress> = view.copy.tables_detail.iter().filter(|table| table.state != "done").collect();
-    open.sort_by_key(|table| table.state == "waiting");
+    let mut open: Vec<&TableProgress> = view
+        .copy
+        .tables_detail
+        .iter()
+        .filter(|table| table.state != TableState::Done)
+        .collect();
+    open.sort_by_key(|table| table.state == TableState::Waiting);
     if !open.is_empty() {
         let rows = open.iter().take(TABLES_MAX).map(|table| row(table, samples.rate_of(table)));
         text.push('\n');
@@ -116,13 +121,15 @@ fn row(table: &TableProgress, rows_per_s: Option<f64>) -> Vec<String> {
     let time = left.zip(rows_per_s.filter(|rate| *rate >= 1.0));
     vec![
         format!("{}.{}", table.schema, table.table),
-        table.state.clone(),
+        table.state.as_str().to_owned(),
         count(table.rows),
         estimate.map_or_else(unknown, count),
         estimate
             .filter(|n| *n > 0)
             .map_or_else(unknown, |n| format!("{} %", table.rows * 100 / n)),
-        rows_per_s.filter(|_| table.state == "copying").map_or_else(unknown, rate),
+        rows_per_s
+            .filter(|_| table.state == TableState::Copying)
+            .map_or_else(unknown, rate),
         time.map_or_else(unknown, |(left, rate)| span((left as f64 / rate * 1000.0) as u64)),
     ]
 }
@@ -152,7 +159,7 @@ mod tests {
             resync: None,
             schema: "shop".into(),
             table: "orders".into(),
-            state: "copying".into(),
+            state: TableState::Copying,
             rows,
             rows_estimate: Some(10_000),
         }];

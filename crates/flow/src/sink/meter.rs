@@ -14,7 +14,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId, Seq};
 use peer_replication::job::{
     Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
-    TableProgress,
+    TableProgress, TableState,
 };
 use peer_replication::link::{RecentRate, WaitClock};
 use peer_replication::scope::JobScope;
@@ -478,7 +478,7 @@ impl State {
     fn copy_held(&self, now: Duration) -> Option<CopySuspension> {
         let lag_ms = self.lag.lag_ms(now).filter(|_| !self.status.read.is_empty())?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;
-        let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying" | "resyncing");
+        let is_read = |table: &TableProgress| !table.state.has_all_rows();
         (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopySuspension { lag_ms, lag_max_ms })
     }
 
@@ -538,7 +538,7 @@ impl State {
     fn set_phase(&mut self) {
         self.status.phase = if !self.is_started {
             SinkPhase::Starting
-        } else if self.status.tables.iter().any(|table| table.state != "done") {
+        } else if self.status.tables.iter().any(|table| table.state != TableState::Done) {
             SinkPhase::Copying
         } else {
             SinkPhase::Streaming
@@ -548,16 +548,16 @@ impl State {
 
 fn table(row: &CopyRow) -> TableProgress {
     let state = match (row.is_done, row.rows) {
-        (true, _) if row.lacks_indexes => "indexing",
-        (true, _) => "done",
-        (false, _) if row.is_compared() => "resyncing",
-        (false, 0) => "waiting",
-        (false, _) => "copying",
+        (true, _) if row.lacks_indexes => TableState::Indexing,
+        (true, _) => TableState::Done,
+        (false, _) if row.is_compared() => TableState::Resyncing,
+        (false, 0) => TableState::Waiting,
+        (false, _) => TableState::Copying,
     };
     TableProgress {
         schema: row.table.schema.clone(),
         table: row.table.table.clone(),
-        state: state.into(),
+        state,
         rows: row.rows,
         rows_estimate: row.rows_estimate,
         resync: row.is_compared().then_some(row.resync),
@@ -614,12 +614,12 @@ mod tests {
             ..done(15)
         });
         let bare = meter.status();
-        assert_eq!((bare.phase, bare.tables[0].state.as_str()), (SinkPhase::Copying, "indexing"));
+        assert_eq!((bare.phase, bare.tables[0].state), (SinkPhase::Copying, TableState::Indexing));
         meter.copied(&done(15));
         assert_eq!(meter.status().phase, SinkPhase::Streaming);
         assert_eq!(
-            (meter.status().tables[0].rows, meter.status().tables[0].state.as_str()),
-            (15, "done")
+            (meter.status().tables[0].rows, meter.status().tables[0].state),
+            (15, TableState::Done)
         );
         meter.copied(&open(0));
         let restarted = meter.status();
@@ -738,8 +738,8 @@ mod tests {
         meter.acquired(Epoch(2), &progress);
         let table = meter.status().tables[0].clone();
         assert_eq!(
-            (table.state.as_str(), table.rows, table.rows_estimate),
-            ("copying", 400, Some(1000))
+            (table.state, table.rows, table.rows_estimate),
+            (TableState::Copying, 400, Some(1000))
         );
         assert_eq!(meter.status().copy_rows_per_s, None, "nothing is known yet");
         for second in 1..=4 {

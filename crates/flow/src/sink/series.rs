@@ -4,7 +4,7 @@
 //! counterpart of `source::series`.
 
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::{SinkStatus, TableProgress, TaskTotals};
+use peer_replication::job::{SinkStatus, TableProgress, TableState, TaskTotals};
 
 use crate::metrics::{
     APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
@@ -106,7 +106,8 @@ impl SinkSeries {
         };
         self.copied_rows.set(total(|table| Some(table.rows)));
         self.estimated_rows.set(total(TableProgress::expected_rows));
-        self.pending_tables.set(total(|table| Some(u64::from(table.state != "done"))));
+        self.pending_tables
+            .set(total(|table| Some(u64::from(table.state != TableState::Done))));
     }
 }
 
@@ -117,11 +118,11 @@ mod tests {
 
     #[test]
     fn copy_progress_sums_the_tables() {
-        let table = |state: &str, rows| TableProgress {
+        let table = |state: TableState, rows| TableProgress {
             resync: None,
             schema: "shop".into(),
-            table: state.into(),
-            state: state.into(),
+            table: state.as_str().into(),
+            state,
             rows,
             rows_estimate: Some(100),
         };
@@ -132,7 +133,11 @@ mod tests {
             let sample = format!("{name}{{task=\"a/sink\"}} {value}\n");
             assert!(text.contains(&sample), "no {sample} in {text}");
         };
-        series.update_copy(&[table("done", 70), table("copying", 20), table("waiting", 0)]);
+        series.update_copy(&[
+            table(TableState::Done, 70),
+            table(TableState::Copying, 20),
+            table(TableState::Waiting, 0),
+        ]);
         assert_sample(COPY_APPLIED_ROWS.name, "90");
         assert_sample(COPY_ESTIMATED_ROWS.name, "270");
         assert_sample(COPY_PENDING_TABLES.name, "2");

@@ -26,5 +26,5 @@ pub use spec::{
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
     LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkPhase, SinkStatus, SourcePhase, SourceStatus,
-    TableProgress, TaskTotals,
+    TableProgress, TableState, TaskTotals,
 };

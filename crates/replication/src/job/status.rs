@@ -31,12 +31,37 @@ pub enum SinkPhase {
     Streaming,
 }
 
+/// How far the copy of a table has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum TableState {
+    Waiting,
+    Copying,
+    Resyncing,
+    /// All rows are copied, and indexes are being built.
+    Indexing,
+    Done,
+}
+
+impl TableState {
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    pub fn has_all_rows(self) -> bool {
+        match self {
+            Self::Waiting | Self::Copying | Self::Resyncing => false,
+            Self::Indexing | Self::Done => true,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableProgress {
     pub schema: String,
     pub table: String,
-    /// `waiting`, `copying`, `resyncing`, `indexing` (all rows are copied and indexes are being built) or `done`.
-    pub state: String,
+    pub state: TableState,
     /// Rows copied or compared.
     pub rows: u64,
     /// The source's estimate of rows; `None` if it is not known.
@@ -49,7 +74,7 @@ pub struct TableProgress {
 impl TableProgress {
     /// Returns the estimated row count, corrected by the number of rows copied so far.
     pub fn expected_rows(&self) -> Option<u64> {
-        let has_all_rows = matches!(self.state.as_str(), "indexing" | "done");
+        let has_all_rows = self.state.has_all_rows();
         self.rows_estimate
             .map(|estimate| if has_all_rows { self.rows } else { estimate.max(self.rows) })
     }
