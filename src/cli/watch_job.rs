@@ -91,7 +91,7 @@ fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
     if let Some(now) = &view.source.now {
         let _ = writeln!(text, "source: {now}");
     }
-    if let Some(work) = &view.sink.now {
+    if let Some(work) = &view.sink.work.now {
         let _ = writeln!(text, "target: {}, for {}", work.what, span(work.for_ms));
     }
     let mut open: Vec<&TableProgress> = view
@@ -140,8 +140,8 @@ fn speed(view: &StatusView) -> String {
     let rows = view.rows_per_s.map(|rows| format!(", {}", rate(rows))).unwrap_or_default();
     let wire = view
         .totals
-        .bytes_wire
-        .map(|wire| format!(", {} received so far", bytes(wire)));
+        .sink
+        .map(|sink| format!(", {} received so far", bytes(sink.bytes_wire)));
     format!("lag {lag}{rows}{}", wire.unwrap_or_default())
 }
 

@@ -120,7 +120,7 @@ golden! {
     drain_has_golden_bytes: Request::Drain { is_draining: true } => "01010401";
     leave_has_golden_bytes: Request::Leave { is_restart: true } => "01010501";
     pong_has_golden_bytes: Response::Pong => "010100";
-    status_has_golden_bytes: Response::Status(Json::new(TaskReport::default())) => with_json("010101", r#"{"sink":null,"source":null,"errors":[],"restarts":0}"#, "");
+    status_has_golden_bytes: Response::Status(Json::new(TaskReport::default())) => with_json("010101", r#"{"sink":null,"source":null,"binlog":null,"errors":[],"restarts":0,"retries":[]}"#, "");
     version_has_golden_bytes: Response::Version { version: "0.1".into() } => "01010203302e31";
     refused_has_golden_bytes: Response::Refused(Json::new(fault())) => with_json("010103", FAULT, "");
     examined_has_golden_bytes: Response::Examined(Json::new(None)) => "010104046e756c6c";

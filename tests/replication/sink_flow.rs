@@ -245,7 +245,7 @@ async fn large_transaction_becomes_visible_atomically() {
         source.send(&[txn_part(11, at == 0, false, changes)]).await;
     }
     harness.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
-    let is_half_applied = |status: &SinkStatus| status.transaction.as_ref().is_some_and(|large| large.rows >= 1000);
+    let is_half_applied = |status: &SinkStatus| status.details.transaction.as_ref().is_some_and(|large| large.rows >= 1000);
     harness.until("half of the rows are applied", is_half_applied).await;
     assert_eq!(fixture.rows().await.len(), 3, "nothing of it is visible before its end");
     source.send(&[txn_part(11, false, true, vec![added(99)])]).await;

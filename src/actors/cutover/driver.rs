@@ -276,7 +276,7 @@ impl Driver<'_> {
             // read-only.
             let sink = self
                 .await_sink(&self.spec.name, |sink| {
-                    has_applied(sink, executed) || sink.prepared.is_some() && sink.caught_up
+                    has_applied(sink, executed) || sink.details.prepared.is_some() && sink.caught_up
                 })
                 .await?;
             if !has_applied(&sink, executed) {

@@ -105,7 +105,7 @@ impl Readiness<'_> {
         let sink = streaming_status(self.peer, &self.spec.name).await;
         if let Some(prepared) = sink
             .as_ref()
-            .and_then(|sink| sink.prepared.as_ref())
+            .and_then(|sink| sink.details.prepared.as_ref())
             .filter(|prepared| prepared.age_ms > PREPARED_MS_MAX)
         {
             self.refuse(

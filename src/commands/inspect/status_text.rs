@@ -43,7 +43,7 @@ fn render_status(view: &StatusView, width: u16) -> String {
     }
     write_errors(line, view, problem.as_ref(), width);
     write_holds(line, view, width);
-    if let Some(prepared) = &view.prepared {
+    if let Some(prepared) = &view.details.prepared {
         write_wrapped(line, "prepared", &format_prepared(prepared), width);
     }
     write_large_transaction(line, view, width);
@@ -51,7 +51,7 @@ fn render_status(view: &StatusView, width: u16) -> String {
     view.binlog.iter().for_each(|binlog| write_binlog(line, binlog, width));
     copy(line, &view.copy, width);
     write_commits(line, view, width);
-    if let Some(report) = &view.verification {
+    if let Some(report) = &view.details.verification {
         write_wrapped(line, "compared", &format_verification(report), width);
     }
     totals(line, &view.totals);
@@ -146,10 +146,10 @@ fn write_binlog(line: &mut String, binlog: &BinlogReport, width: u16) {
 fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     let sink = &view.sink;
     write_wrapped(line, "target", &owner(sink.endpoint.as_deref(), sink.peer.as_deref()), width);
-    if let Some(work) = &sink.now {
+    if let Some(work) = &sink.work.now {
         write_wrapped(line, "  now", &format!("{}, for {}", work.what, span(work.for_ms)), width);
     }
-    if let Some(limit) = view.writer_limit {
+    if let Some(limit) = view.details.writer_limit {
         let words = format!(
             "limited to {} because the target refused a connection; trying more in {}. If this recurs, raise max_connections \
              or the account's MAX_USER_CONNECTIONS",
@@ -158,7 +158,7 @@ fn write_sink(line: &mut String, view: &StatusView, width: u16) {
         );
         write_wrapped(line, "writers", &words, width);
     }
-    let Some(wait) = &sink.waits_for else { return };
+    let Some(wait) = &sink.work.waits_for else { return };
     let words = match &wait.holder {
         Some(holder) => format!(
             "{}for session {} of {} ({} for {}); to end the session, run on the target: {}",
@@ -410,20 +410,19 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
 }
 
 fn totals(line: &mut String, view: &TotalsView) {
-    if let (Some(transactions), Some(rows), Some(groups)) = (view.transactions, view.rows, view.groups) {
+    if let Some(sink) = view.sink {
         let text = format!(
             "{}, {} in {}",
-            plural(transactions, "transaction"),
-            plural(rows, "row"),
-            plural(groups, "commit")
+            plural(sink.transactions, "transaction"),
+            plural(sink.rows, "row"),
+            plural(sink.groups, "commit")
         );
         write_field(line, "total", &text);
-    }
-    if let (Some(raw), Some(wire)) = (view.bytes_raw, view.bytes_wire) {
-        write_field(line, "link", &format!("{} sent for {} of changes", bytes(wire), bytes(raw)));
+        let text = format!("{} sent for {} of changes", bytes(sink.bytes_wire), bytes(sink.bytes_raw));
+        write_field(line, "link", &text);
     }
     let events = [
-        ("conflict", view.conflicts),
+        ("conflict", view.sink.map(|sink| sink.conflicts)),
         ("restart", view.restarts),
         ("move", view.owner_changes),
     ];
@@ -435,7 +434,7 @@ fn totals(line: &mut String, view: &TotalsView) {
 
 /// Appends the progress of the large transaction that is being applied.
 fn write_large_transaction(line: &mut String, view: &StatusView, width: u16) {
-    if let Some(large) = &view.transaction {
+    if let Some(large) = &view.details.transaction {
         let size = if large.bytes > 0 {
             format!(" ({})", bytes(large.bytes))
         } else {
@@ -452,7 +451,7 @@ fn write_large_transaction(line: &mut String, view: &StatusView, width: u16) {
 
 /// The size of the last minute's commits, and the tables whose rows could not be batched.
 fn write_commits(line: &mut String, view: &StatusView, width: u16) {
-    if let Some(recent) = &view.commits {
+    if let Some(recent) = &view.details.commits {
         let text = format!(
             "{} in the last {}, averaging {} transactions and {} row changes (maximum {} and {})",
             count(recent.commits),
@@ -464,7 +463,7 @@ fn write_commits(line: &mut String, view: &StatusView, width: u16) {
         );
         write_wrapped(line, "commits", &text, width);
     }
-    for table in view.row_by_row.iter().take(LIST_MAX) {
+    for table in view.details.row_by_row.iter().take(LIST_MAX) {
         let text = format!(
             "{} changes to {}.{} applied individually, the last {} ago: {}",
             count(table.rows),
@@ -475,8 +474,12 @@ fn write_commits(line: &mut String, view: &StatusView, width: u16) {
         );
         write_wrapped(line, "row-wise", &text, width);
     }
-    if view.row_by_row.len() > LIST_MAX {
-        write_field(line, "", &format!("and {} more tables", view.row_by_row.len() - LIST_MAX));
+    if view.details.row_by_row.len() > LIST_MAX {
+        write_field(
+            line,
+            "",
+            &format!("and {} more tables", view.details.row_by_row.len() - LIST_MAX),
+        );
     }
 }
 
@@ -553,7 +556,7 @@ mod tests {
     use peer_flow::error::FlowError;
     use peer_replication::apply::{Reason, RecentCommits, RowByRow};
     use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
-    use peer_replication::job::{CopySuspension, LargeTransaction, SinkStatus};
+    use peer_replication::job::{CopySuspension, LargeTransaction, SinkDetails, TaskTotals};
     use peer_replication::verify::PassResult;
 
     use super::*;
@@ -562,14 +565,13 @@ mod tests {
     #[test]
     fn count_of_one_is_singular() {
         let view = TotalsView {
-            conflicts: Some(0),
+            sink: Some(TaskTotals::default()),
             restarts: Some(2),
             owner_changes: Some(1),
-            ..TotalsView::default()
         };
         let mut text = String::new();
         totals(&mut text, &view);
-        assert_eq!(text, "troubles  0 conflicts, 2 restarts, 1 move\n");
+        assert_eq!(text.lines().last(), Some("troubles  0 conflicts, 2 restarts, 1 move"));
     }
 
     #[test]
@@ -702,9 +704,9 @@ mod tests {
         );
     }
 
-    fn shown(sink: &SinkStatus) -> String {
+    fn shown(details: SinkDetails) -> String {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
-        view.fill_from_sink(sink);
+        view.details = details;
         let mut text = String::new();
         write_large_transaction(&mut text, &view, 200);
         write_commits(&mut text, &view, 200);
@@ -720,9 +722,9 @@ mod tests {
             transactions: sizes(31.25, 1000),
             rows: sizes(312.5, 4000),
         };
-        let text = shown(&SinkStatus {
+        let text = shown(SinkDetails {
             commits: Some(recent),
-            ..SinkStatus::default()
+            ..SinkDetails::default()
         });
         let span = duration_ms(60_000);
         let commits = count(1240);
@@ -739,15 +741,16 @@ mod tests {
 
     #[test]
     fn row_by_row_table_shows_reason() {
-        let text = shown(&SinkStatus {
+        let text = shown(SinkDetails {
             row_by_row: vec![RowByRow {
                 schema: "shop".into(),
                 table: "log".into(),
                 reason: Reason::NoKey,
+                why: Reason::NoKey.text().into(),
                 rows: 12,
                 last_ago_ms: 3000,
             }],
-            ..SinkStatus::default()
+            ..SinkDetails::default()
         });
         assert!(
             text.starts_with("row-wise  12 changes to shop.log applied individually, the last 3"),
@@ -758,13 +761,13 @@ mod tests {
 
     #[test]
     fn large_transaction_is_shown_with_its_rows_and_bytes() {
-        let text = shown(&SinkStatus {
+        let text = shown(SinkDetails {
             transaction: Some(LargeTransaction {
                 gtid: "u:7".into(),
                 rows: 9,
                 bytes: 2048,
             }),
-            ..SinkStatus::default()
+            ..SinkDetails::default()
         });
         let expected = format!(
             "applying  transaction u:7: 9 rows ({}), not visible until it commits\n",

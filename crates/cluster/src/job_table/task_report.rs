@@ -22,7 +22,6 @@ pub struct TaskReport {
     /// The status of the source flow; `None` unless it runs on this peer.
     pub source: Option<SourceStatus>,
     /// The state of the binlog that the job needs; `None` if this peer has no information about it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlog: Option<BinlogReport>,
     /// Newest last.
     pub errors: Vec<ErrorReport>,
@@ -30,7 +29,6 @@ pub struct TaskReport {
     pub restarts: u64,
     /// Peers that are retrying the sink after failures. One peer's report has at most one entry. A merged report is sorted by the
     /// time of the next attempt.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retries: Vec<RetryReport>,
 }
 
@@ -143,7 +141,7 @@ impl TaskBrief {
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status.reason.as_ref().or(newest).map(|text| text.map(truncate)),
             scope: status.scope.clone(),
-            verify: status.verification.as_ref().map(|report| VerifyBrief {
+            verify: status.details.verification.as_ref().map(|report| VerifyBrief {
                 differences: report.differences(),
                 compared_at: report.last_pass.as_ref().map(|last| last.ended_at.clone()),
                 failed_tables: report.failed_tables(),

@@ -217,7 +217,7 @@ impl SinkMeter {
         if transaction.is_some() {
             state.moved_at = now;
         }
-        state.status.transaction = transaction;
+        state.status.details.transaction = transaction;
         state.waits_since = state.waits_since.map(|_| now);
     }
 
@@ -240,7 +240,7 @@ impl SinkMeter {
     }
 
     pub fn set_writer_limit(&self, limit: Option<WriterLimit>) {
-        self.state.lock().status.writer_limit = limit;
+        self.state.lock().status.details.writer_limit = limit;
     }
 
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
@@ -361,8 +361,8 @@ impl SinkMeter {
         state.prepared = None;
         state.uncommitted = None;
         state.causes.remove(&StallSource::SourceAddress);
-        state.status.transaction = None;
-        state.status.writer_limit = None;
+        state.status.details.transaction = None;
+        state.status.details.writer_limit = None;
         state.work = None;
     }
 
@@ -391,18 +391,18 @@ impl SinkMeter {
         state.status.applied = state.applied.to_string();
         state.status.seq = state.durable_seq;
         state.status.lag_ms = state.lag.lag_ms(now);
-        state.status.work = state.activity(now);
+        state.status.work.now = state.activity(now);
         state
             .target_wait
-            .set(now, state.queue.items > 0 || state.status.work.is_some());
+            .set(now, state.queue.items > 0 || state.status.work.now.is_some());
         state.status.target_wait = state.target_wait.read(now);
         state.status.queue_bytes = state.queue.bytes as u64;
-        state.status.lock_wait = state.lock_wait.clone().filter(|_| state.status.work.is_some());
+        state.status.work.waits_for = state.lock_wait.clone().filter(|_| state.status.work.now.is_some());
         state.status.copy_held = state.copy_held(now);
-        state.status.prepared = state.prepared_status(now);
-        state.status.commits = state.commits.recent(now);
-        state.status.row_by_row = state.row_by_row.report(now);
-        state.status.verification = self.feed.report();
+        state.status.details.prepared = state.prepared_status(now);
+        state.status.details.commits = state.commits.recent(now);
+        state.status.details.row_by_row = state.row_by_row.report(now);
+        state.status.details.verification = self.feed.report();
         let mut status = state.status.clone();
         if let Some(cause) = state.cause(now) {
             (status.reason, status.reason_code) = (Some(cause), None);
@@ -668,7 +668,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         let status = meter.status();
         assert_eq!((status.caught_up, status.lag_ms), (true, Some(0)));
-        let prepared = status.prepared.expect("one is prepared");
+        let prepared = status.details.prepared.expect("one is prepared");
         assert_eq!((prepared.transactions, prepared.age_ms), (2, 6000));
         meter.prepared(None);
         let gtid = "u:7".to_owned();
@@ -678,10 +678,10 @@ mod tests {
             bytes: 90,
         };
         meter.set_large_transaction(Some(large.clone()));
-        assert_eq!(meter.status().transaction, Some(large));
+        assert_eq!(meter.status().details.transaction, Some(large));
         meter.forget_received();
-        assert_eq!(meter.status().transaction, None, "it ended with its stream");
-        assert_eq!(meter.status().prepared, None);
+        assert_eq!(meter.status().details.transaction, None, "it ended with its stream");
+        assert_eq!(meter.status().details.prepared, None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -758,13 +758,13 @@ mod tests {
         meter.started(&set(5), &[]);
         tokio::time::advance(Duration::from_secs(60)).await;
         assert!(
-            meter.status().work.is_none() && !meter.is_waiting_for_target(),
+            meter.status().work.now.is_none() && !meter.is_waiting_for_target(),
             "nothing is to be done"
         );
         let gtid: TransactionId = "3e11fa47-71ca-11e1-9e33-c80aa9429562:6".parse().expect("a GTID");
         meter.received(&gtid, None, 1);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(meter.status().work, None);
+        assert_eq!(meter.status().work.now, None);
         tokio::time::advance(Duration::from_secs(3)).await;
         let wait = LockWait {
             holder: None,
@@ -773,16 +773,19 @@ mod tests {
         assert!(meter.is_waiting_for_target());
         meter.lock_wait(Some(wait.clone()));
         let busy = meter.status();
-        let work = busy.work.expect("a change waits");
-        assert_eq!((&*work.what, work.for_ms, busy.lock_wait), ("writing rows", 4000, Some(wait)));
+        let work = busy.work.now.expect("a change waits");
+        assert_eq!(
+            (&*work.what, work.for_ms, busy.work.waits_for),
+            ("writing rows", 4000, Some(wait))
+        );
         commit(&meter, 6, 1);
-        assert_eq!((meter.status().work, meter.status().lock_wait), (None, None));
+        assert_eq!((meter.status().work.now, meter.status().work.waits_for), (None, None));
         meter.start_statement("ALTER TABLE shop.orders".into());
         tokio::time::advance(Duration::from_secs(38)).await;
-        let work = meter.status().work.expect("a schema change runs");
+        let work = meter.status().work.now.expect("a schema change runs");
         assert_eq!((&*work.what, work.for_ms), ("ALTER TABLE shop.orders", 38_000));
         meter.set_activity(None);
-        assert_eq!(meter.status().work, None);
+        assert_eq!(meter.status().work.now, None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -72,7 +72,7 @@ impl SinkSeries {
         self.transactions.increment(totals.transactions - self.last.transactions);
         self.groups.increment(totals.groups - self.last.groups);
         self.rows.increment(totals.rows - self.last.rows);
-        let one_by_one = status.row_by_row.iter().map(|table| table.rows).sum::<u64>();
+        let one_by_one = status.details.row_by_row.iter().map(|table| table.rows).sum::<u64>();
         self.one_by_one.increment(one_by_one - self.last_one_by_one);
         self.last_one_by_one = one_by_one;
         if status.epoch == self.epoch {
@@ -84,7 +84,7 @@ impl SinkSeries {
         self.lag.set(status.lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64 / 1000.0));
         self.queue.set(status.queue_bytes as f64);
         self.target_wait.update(status.target_wait.total_ms);
-        let report = status.verification.as_ref();
+        let report = status.details.verification.as_ref();
         let compared = report.map_or(0, |report| report.changed.compared);
         self.compared.increment(compared.saturating_sub(self.last_compared));
         self.last_compared = compared;

@@ -58,6 +58,8 @@ pub struct RowByRow {
     /// Table on the target.
     pub table: String,
     pub reason: Reason,
+    /// A description of the reason, and how to remove it.
+    pub why: String,
     pub rows: u64,
     /// Milliseconds since the most recent of these changes was committed.
     pub last_ago_ms: u64,
@@ -96,6 +98,7 @@ impl RowByRowLog {
             schema: name.schema.clone(),
             table: name.table.clone(),
             reason: *reason,
+            why: reason.text().to_owned(),
             rows: seen.rows,
             last_ago_ms: u64::try_from(now.saturating_sub(seen.at).as_millis()).unwrap_or(u64::MAX),
         };

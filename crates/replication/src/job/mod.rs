@@ -25,6 +25,6 @@ pub use spec::{
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
-    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkPhase, SinkStatus, SourcePhase, SourceStatus,
-    TableProgress, TableState, TaskTotals,
+    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork,
+    SourcePhase, SourceStatus, TableProgress, TableState, TaskTotals,
 };

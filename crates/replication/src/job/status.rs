@@ -67,7 +67,7 @@ pub struct TableProgress {
     /// The source's estimate of rows; `None` if it is not known.
     pub rows_estimate: Option<u64>,
     /// What the last resynchronization has found; `None` if the table was copied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub resync: Option<ResyncCounts>,
 }
 
@@ -116,7 +116,6 @@ pub struct SinkStatus {
     /// eligible to run the source task.
     pub reason: Option<Redactable>,
     /// The code of the error that `reason` describes, if it describes one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ErrorCode>,
     /// The sink's epoch; 0 until it has acquired the fence.
     pub epoch: Epoch,
@@ -126,7 +125,6 @@ pub struct SinkStatus {
     /// All GTIDs committed on the target, canonical text.
     pub applied: String,
     /// The number of the last commit on the target.
-    #[serde(default)]
     pub seq: Seq,
     /// Source's executed set at the last heartbeat, without transactions that are only prepared.
     pub read: String,
@@ -139,10 +137,8 @@ pub struct SinkStatus {
     pub caught_up: bool,
     /// Whether the sink is stalled. This is true if `reason` is set, and also if a lagging job has made no progress for several
     /// seconds.
-    #[serde(default)]
     pub is_stalled: bool,
     /// `Progress::source_uuid`.
-    #[serde(default)]
     pub source_uuid: String,
     /// Rows per second over the last seconds.
     pub rows_per_s: f64,
@@ -155,41 +151,15 @@ pub struct SinkStatus {
     pub queue_bytes: u64,
     /// Time that changes spent waiting for the target.
     pub target_wait: WaitTime,
-    /// Pending prepared XA transactions; `None` if there are none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub prepared: Option<PreparedStatus>,
-    /// The large transaction that is being applied; `None` if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transaction: Option<LargeTransaction>,
-    /// Statistics on the transactions committed on the target in the last minute, excluding those of the copy; `None` if there
-    /// were none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub commits: Option<RecentCommits>,
-    /// The limit on parallel connections after the target refused one; `None` if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub writer_limit: Option<WriterLimit>,
     /// Why the copy is waiting; `None` if it is not waiting or no copy is running.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_held: Option<CopySuspension>,
     /// `JobScope::digest` of the scope that was used to create and copy the target's tables; empty if unknown.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub scope: String,
-    /// Results of continuous verification; `None` if it is not enabled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verification: Option<ContinuousReport>,
-    /// Tables whose changes were applied row by row, in descending order of row count.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub row_by_row: Vec<RowByRow>,
-    /// The long-running operation on the target; `None` if the sink is idle or progressing normally.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub work: Option<Activity>,
-    /// The lock on the target that blocks `work`; `None` if no such lock is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lock_wait: Option<LockWait>,
     /// Whether rows were committed since the task's last start or failure. If so, the task's errors count as resolved, even if
     /// the job still lags.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_recovered: bool,
+    pub work: SinkWork,
+    pub details: SinkDetails,
 }
 
 impl SinkStatus {
@@ -199,13 +169,47 @@ impl SinkStatus {
     }
 }
 
+/// The measurements that `peer status` shows as the sink reports them. A field that is added here appears at the top level of its
+/// JSON, which viewers may read, so text that may contain values from rows must be `Redactable`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SinkDetails {
+    /// The source's XA transactions that are prepared but not yet committed or rolled back; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prepared: Option<PreparedStatus>,
+    /// The large transaction being applied, which is invisible on the target until it commits; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<LargeTransaction>,
+    /// Number and size of the target transactions in the last minute, excluding the copy; absent if there were none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commits: Option<RecentCommits>,
+    /// The limit on parallel connections after the target refused one; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writer_limit: Option<WriterLimit>,
+    /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub row_by_row: Vec<RowByRow>,
+    /// The result of the continuous comparison; absent if the job has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<ContinuousReport>,
+}
+
+/// What the target is busy with. Its fields appear under `sink` in the JSON of `peer status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkWork {
+    /// The long-running operation that the target is executing; absent if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub now: Option<Activity>,
+    /// The lock that the sink is waiting for, and its holder; absent if no lock wait is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<LockWait>,
+}
+
 /// A long-running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
     /// The statement, or a short description of the operation.
     pub what: Redactable,
     /// Whether `what` names a statement, such as `ALTER TABLE shop.orders`, rather than an activity, such as `writing rows`.
-    #[serde(default)]
     pub is_statement: bool,
     pub for_ms: u64,
 }
@@ -297,10 +301,8 @@ pub struct SourceStatus {
     pub sent: SentTotals,
     pub waits: SenderWaitTimes,
     /// Progress in reading the table definitions; `None` unless the source task is currently reading them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_read: Option<DefinitionProgress>,
     /// `host:port` of the source server; `None` until the task has chosen one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
 }
 
@@ -364,20 +366,20 @@ pub struct ErrorReport {
     pub code: ErrorCode,
     pub text: Redactable,
     /// A shorter form of `text` for lists and headlines, if there is one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Redactable>,
     /// The source transaction of a conflict.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub gtid: Option<String>,
     pub fix: Redactable,
     /// What makes the job continue without a manual step, if anything does. `peer status` appends its commands to `fix`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<Remedy>,
     /// The individual faults if there is a complete list, as after preflight checks; otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
     /// How often the error has occurred; `None` if only once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub repeated: Option<ErrorRepetition>,
 }
 

@@ -108,7 +108,7 @@ fn starting(view: &StatusView, now: &str) -> String {
             None => "is not running".to_owned(),
         };
     }
-    let work = view.sink.now.as_ref().map(|work| &*work.what);
+    let work = view.sink.work.now.as_ref().map(|work| &*work.what);
     match work.or(view.source.now.as_deref()).or(view.reason.as_deref()) {
         Some(what) if view.sink.reason_code.is_none() => format!("is starting: {what}"),
         _ => "is starting".to_owned(),
@@ -168,8 +168,8 @@ fn streaming(view: &StatusView) -> String {
 
 /// Returns what blocks a running job, and the recommended action.
 fn blocker(view: &StatusView) -> Option<(String, String)> {
-    let wait = view.sink.waits_for.as_ref();
-    match (wait.and_then(|wait| Some((wait, wait.holder.as_ref()?))), &view.sink.now) {
+    let wait = view.sink.work.waits_for.as_ref();
+    match (wait.and_then(|wait| Some((wait, wait.holder.as_ref()?))), &view.sink.work.now) {
         (Some((LockWait { fix, .. }, holder)), _) => Some((
             format!(
                 "the target is waiting for a lock{} held by session {} of {}, which has been {} for {}",
@@ -361,7 +361,7 @@ pub(crate) mod tests {
         let mut late = view(JobPhase::Streaming);
         assert_eq!(headline(&late, NOW), "orders is streaming, with an unknown lag.");
         late.lag_ms = Some(39_000);
-        late.sink.now = Some(Activity {
+        late.sink.work.now = Some(Activity {
             is_statement: true,
             what: "ALTER TABLE shop.orders".into(),
             for_ms: 38_000,
@@ -371,7 +371,7 @@ pub(crate) mod tests {
             "orders is streaming, 39 s behind: ALTER TABLE shop.orders has been running on the target for 38 s. \
              No action needed: later changes are applied when it finishes."
         );
-        late.sink.waits_for = Some(LockWait {
+        late.sink.work.waits_for = Some(LockWait {
             holder: Some(LockHolder {
                 session: 123,
                 account: "app@10.0.0.7".into(),

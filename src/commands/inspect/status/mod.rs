@@ -20,22 +20,21 @@ use peer_cluster::job_table::{
 use peer_cluster::membership::member::{name_of, with_names};
 use peer_cluster::placement::Explanation;
 use peer_cluster::placement::ranking::Ranking;
-use peer_replication::apply::{Reason, RecentCommits, RowByRow, WriterLimit};
 use peer_replication::cutover::SourceViolation;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
 use peer_replication::job::database::address;
 use peer_replication::job::{
-    Activity, CopySuspension, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkPhase, SinkSpec, SinkStatus,
-    SourcePhase, SourceStatus, TableProgress, TableState, Task, TaskTotals,
+    CopySuspension, ErrorReport, SinkDetails, SinkPhase, SinkSpec, SinkStatus, SinkWork, SourcePhase, SourceStatus,
+    TableProgress, TableState, Task, TaskTotals,
 };
 use peer_replication::redactable;
 use peer_replication::stream::retention::BinlogReport;
 use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
-use peer_replication::verify::ContinuousReport;
 use regex::Regex;
-use serde::{Deserialize, Serialize};
+use serde::ser::Error as _;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::actors::binlog_watch;
 use crate::actors::handle::PeerHandle;
@@ -97,7 +96,6 @@ impl PeerCommand for Status {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusView {
     /// One paragraph: what the job is doing, since when, why, and the recommended action.
-    #[serde(default)]
     pub headline: Redactable,
     /// The headline without the detail and fix of a failure.
     #[serde(default, skip_serializing_if = "str::is_empty")]
@@ -116,40 +114,24 @@ pub struct StatusView {
     #[serde(flatten)]
     pub health: JobHealth,
     /// Recent rate of rows written; absent if the job is not running.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rows_per_s: Option<f64>,
     /// The backlog of each pipeline stage, and the slowest stage; absent unless both tasks are running and can transfer rows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub stages: Option<JobStages>,
-    /// The source's XA transactions that are prepared but not yet committed or rolled back; absent if there are none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub prepared: Option<PreparedStatus>,
-    /// The large transaction being applied, which is invisible on the target until it commits; absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transaction: Option<LargeTransaction>,
-    /// Number and size of the target transactions in the last minute, excluding the copy; absent if there were none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub commits: Option<RecentCommits>,
-    /// The limit on parallel connections after the target refused one; absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub writer_limit: Option<WriterLimit>,
-    /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub row_by_row: Vec<RowByRowView>,
-    /// The result of the continuous comparison; absent if the job has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub verification: Option<ContinuousReport>,
+    #[serde(flatten)]
+    pub details: SinkDetails,
     /// The source's binlog retention and the job's relay log; absent if there is nothing to report.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub binlog: Option<BinlogReport>,
     /// The phase of the job's last switch; absent if the job was never switched.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub switch: Option<CutoverPhase>,
     /// Evidence that the old source was writable, or was written to, after the switch; `None` if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub source_breach: Option<String>,
     /// `host:port` of the new primary; absent until a switch has committed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub switched_to: Option<String>,
     pub copy: CopyView,
     pub totals: TotalsView,
@@ -157,7 +139,7 @@ pub struct StatusView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retries: Vec<RetryReport>,
     /// Why the job failed, and in which version; absent if it has not failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureView>,
     /// The current errors, newest first, without duplicates.
     pub errors: Vec<ErrorReport>,
@@ -242,7 +224,6 @@ impl StatusView {
         view.sink.state = view.sink.peer.as_ref().map(|_| view.state.as_str().to_owned());
         view.source.state = view.source.peer.as_ref().map(|_| view.state.as_str().to_owned());
         view.totals.restarts = Some(report.restarts);
-        view.totals.conflicts = report.sink.as_ref().map(|sink| sink.totals.conflicts);
         view.totals.owner_changes = record.claim.as_ref().map(|claim| claim.moves);
         // This peer's reason for not starting the job is irrelevant once another peer runs it.
         let reason = reason.filter(|_| !view.state.has_started() || seen.is_owned_locally());
@@ -267,7 +248,7 @@ impl StatusView {
         let is_well = runs && view.reason.is_none() && view.retries.is_empty();
         let is_old = |error: &ErrorReport| parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
         let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
-        let gets_on = view.health.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.now.is_none());
+        let gets_on = view.health.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.work.now.is_none());
         // If the job is not running, show only the error that ended it. If an operator paused or stopped the job, show no error.
         // Any earlier errors were resolved while the job was running.
         let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
@@ -325,9 +306,8 @@ impl StatusView {
     /// modified.
     pub fn fill_from_sink(&mut self, sink: &SinkStatus) {
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
-        self.sink.now.clone_from(&sink.work);
+        self.sink.work.clone_from(&sink.work);
         self.sink.reason_code = sink.reason_code;
-        self.sink.waits_for.clone_from(&sink.lock_wait);
         // Until the sink has acquired the fence (epoch 0), the job table's position is more accurate than the sink's.
         if sink.epoch.0 > 0 {
             self.position = PositionView {
@@ -339,46 +319,12 @@ impl StatusView {
             };
         }
         self.rows_per_s = Some(sink.rows_per_s);
-        self.prepared.clone_from(&sink.prepared);
-        self.transaction.clone_from(&sink.transaction);
-        self.commits = sink.commits;
-        self.writer_limit = sink.writer_limit;
-        self.row_by_row = sink.row_by_row.iter().map(RowByRowView::new).collect();
-        self.verification.clone_from(&sink.verification);
+        self.details.clone_from(&sink.details);
         self.copy = CopyView {
             held: sink.copy_held,
             ..CopyView::new(&sink.tables, sink.copy_rows_per_s)
         };
-        self.totals.fill_from_sink(&sink.totals);
-    }
-}
-
-/// A table whose changes were applied row by row, and the reason. A table has one entry per reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RowByRowView {
-    /// Database on the target.
-    pub schema: String,
-    /// Table on the target.
-    pub table: String,
-    /// Why: `no_key`, `partial_images`, `cascades`, …
-    pub reason: Reason,
-    /// A description of the reason, and how to remove it.
-    pub why: String,
-    pub rows: u64,
-    /// Time since a change was last applied row by row.
-    pub last_ago_ms: u64,
-}
-
-impl RowByRowView {
-    fn new(found: &RowByRow) -> Self {
-        Self {
-            schema: found.schema.clone(),
-            table: found.table.clone(),
-            reason: found.reason,
-            why: found.reason.text().to_owned(),
-            rows: found.rows,
-            last_ago_ms: found.last_ago_ms,
-        }
+        self.totals.sink = Some(sink.totals);
     }
 }
 
@@ -390,7 +336,7 @@ pub struct SourceView {
     pub endpoint: Option<String>,
     pub state: Option<String>,
     /// The source task's current activity and progress, as text; absent if its peer does not report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub now: Option<String>,
 }
 
@@ -403,14 +349,10 @@ pub struct SinkView {
     pub state: Option<String>,
     /// The epoch in which the sink holds the fence.
     pub epoch: Option<u64>,
-    /// The long-running operation that the target is executing; absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub now: Option<Activity>,
-    /// The lock that the sink is waiting for, and its holder; absent if no lock wait is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub waits_for: Option<LockWait>,
+    #[serde(flatten)]
+    pub work: SinkWork,
     /// The code of the error that stalls the sink task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ErrorCode>,
 }
 
@@ -439,7 +381,7 @@ pub struct CopyView {
     /// Time left at the present rate.
     pub eta_ms: Option<u64>,
     /// Why the copy is not reading at the moment; absent while it is reading.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<CopySuspension>,
     pub tables_detail: Vec<TableProgress>,
 }
@@ -472,32 +414,22 @@ impl CopyView {
 /// Counters since the sink task started on its present peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotalsView {
-    /// Source transactions applied.
-    pub transactions: Option<u64>,
-    /// Rows written, copy included.
-    pub rows: Option<u64>,
-    /// Bytes before compression.
-    pub bytes_raw: Option<u64>,
-    pub bytes_wire: Option<u64>,
-    /// Transactions committed on the target. Each may contain several source transactions.
-    pub groups: Option<u64>,
-    /// Conflicting rows.
-    pub conflicts: Option<u64>,
+    /// `None` if no sink has reported. Each of its counters is then `null`.
+    #[serde(flatten, serialize_with = "totals_or_nulls")]
+    pub sink: Option<TaskTotals>,
     /// Restarts on the same peer.
     pub restarts: Option<u64>,
     /// How often the sink moved from one peer to another. A restart on the same peer does not count.
     pub owner_changes: Option<u64>,
 }
 
-impl TotalsView {
-    /// Fills in the counters that the sink reports, and leaves the others unchanged.
-    pub fn fill_from_sink(&mut self, totals: &TaskTotals) {
-        self.transactions = Some(totals.transactions);
-        self.rows = Some(totals.rows);
-        self.bytes_raw = Some(totals.bytes_raw);
-        self.bytes_wire = Some(totals.bytes_wire);
-        self.groups = Some(totals.groups);
+fn totals_or_nulls<S: Serializer>(totals: &Option<TaskTotals>, serializer: S) -> Result<S::Ok, S::Error> {
+    if let Some(totals) = totals {
+        return totals.serialize(serializer);
     }
+    let zeros = serde_json::to_value(TaskTotals::default()).map_err(S::Error::custom)?;
+    let counters = zeros.as_object().into_iter().flat_map(|counters| counters.keys());
+    serializer.collect_map(counters.map(|counter| (counter, None::<u64>)))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -510,7 +442,6 @@ pub struct HoldView {
     pub at: Option<String>,
     pub reason: Option<Redactable>,
     /// Whether an operator added the hold, rather than the job itself.
-    #[serde(default)]
     pub is_manual: bool,
 }
 
@@ -534,7 +465,6 @@ pub struct FailureView {
     #[serde(flatten)]
     pub error: ErrorReport,
     /// The arguments of the `peer` commands that make the job continue; empty if a person must act first.
-    #[serde(default)]
     pub commands: Vec<Vec<String>>,
     pub moves: u32,
 }
@@ -669,6 +599,8 @@ fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
 #[cfg(test)]
 mod tests {
     use peer_cluster::fixtures::{Fixture, NOW_MS};
+    use peer_replication::diagnostic::redactable::{Audience, rendered};
+    use peer_replication::job::{Activity, LargeTransaction};
     use serde_json::json;
 
     use super::*;
@@ -698,6 +630,38 @@ mod tests {
         let status = status_of(&scene, report);
         assert_eq!((status.state, status.copy.tables), (JobPhase::Copying, None));
         assert!(status.headline.starts_with("orders is copying."), "{}", status.headline);
+    }
+
+    #[test]
+    fn unmeasured_totals_are_null() {
+        let unmeasured = json!({
+            "transactions": null, "rows": null, "bytes_raw": null, "bytes_wire": null, "groups": null, "conflicts": null,
+            "restarts": null, "owner_changes": null,
+        });
+        assert_eq!(json!(TotalsView::default()), unmeasured);
+        assert_eq!(
+            serde_json::from_value::<TotalsView>(unmeasured).unwrap(),
+            TotalsView::default()
+        );
+    }
+
+    #[test]
+    fn embedded_reports_are_flat_and_redacted_in_json() {
+        let mut sink = SinkStatus::default();
+        sink.totals.rows = 7;
+        sink.work.now = Some(Activity::new(Redactable::sensitive("DELETE 42"), true));
+        sink.details.transaction = Some(LargeTransaction {
+            gtid: "u:7".into(),
+            rows: 9,
+            bytes: 2048,
+        });
+        let mut status = StatusView::unmeasured("orders", 1, 1, Desired::Run);
+        status.fill_from_sink(&sink);
+        assert_eq!(serde_json::from_value::<StatusView>(json!(status)).unwrap(), status);
+        let shown = rendered(&status, Audience::Viewer).unwrap();
+        assert_eq!(shown["totals"]["rows"], 7);
+        assert_eq!(shown["transaction"]["rows"], 9);
+        assert_eq!(shown["sink"]["now"]["what"], "[redacted]");
     }
 
     #[test]
