@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use peer_cluster::health::JobPhase;
-use peer_replication::job::{TableProgress, TableState};
+use peer_replication::job::{TableCopyState, TableProgress};
 use peer_schema::printable::shortened;
 
 use crate::commands::inspect::status::{CopyView, StatusView};
@@ -109,7 +109,7 @@ impl Bars {
             .copy
             .tables_detail
             .iter()
-            .filter(|table| table.state == TableState::Copying || table.state == TableState::Resyncing && table.rows > 0)
+            .filter(|table| table.state == TableCopyState::Copying || table.state == TableCopyState::Resyncing && table.rows > 0)
             .take(TABLE_BARS_MAX);
         let open: BTreeMap<String, &TableProgress> = open
             .map(|table| (format!("{}.{}", table.schema, table.table), table))
@@ -219,7 +219,7 @@ mod tests {
             resync: None,
             schema: "shop".into(),
             table: name.into(),
-            state: TableState::Copying,
+            state: TableCopyState::Copying,
             rows,
             rows_estimate: Some(200),
         };
@@ -262,7 +262,7 @@ mod tests {
         bars.show(&copying());
         assert_eq!(bars.tables.keys().collect::<Vec<_>>(), ["shop.a", "shop.b"]);
         let mut view = copying();
-        view.copy.tables_detail[0].state = TableState::Done;
+        view.copy.tables_detail[0].state = TableCopyState::Done;
         view.copy.tables_detail[1].rows = 250;
         bars.show(&view);
         assert_eq!(bars.tables.keys().collect::<Vec<_>>(), ["shop.b"]);

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_replication::ids::JobName;
-use peer_replication::job::{TableProgress, TableState};
+use peer_replication::job::{TableCopyState, TableProgress};
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -98,9 +98,9 @@ fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
         .copy
         .tables_detail
         .iter()
-        .filter(|table| table.state != TableState::Done)
+        .filter(|table| table.state != TableCopyState::Done)
         .collect();
-    open.sort_by_key(|table| table.state == TableState::Waiting);
+    open.sort_by_key(|table| table.state == TableCopyState::Waiting);
     if !open.is_empty() {
         let rows = open.iter().take(TABLES_MAX).map(|table| row(table, samples.rate_of(table)));
         text.push('\n');
@@ -128,7 +128,7 @@ fn row(table: &TableProgress, rows_per_s: Option<f64>) -> Vec<String> {
             .filter(|n| *n > 0)
             .map_or_else(unknown, |n| format!("{} %", table.rows * 100 / n)),
         rows_per_s
-            .filter(|_| table.state == TableState::Copying)
+            .filter(|_| table.state == TableCopyState::Copying)
             .map_or_else(unknown, rate),
         time.map_or_else(unknown, |(left, rate)| span((left as f64 / rate * 1000.0) as u64)),
     ]
@@ -159,7 +159,7 @@ mod tests {
             resync: None,
             schema: "shop".into(),
             table: "orders".into(),
-            state: TableState::Copying,
+            state: TableCopyState::Copying,
             rows,
             rows_estimate: Some(10_000),
         }];

@@ -11,7 +11,7 @@ use peer_replication::cutover::{
 use peer_replication::diagnostic::{ErrorCode, Faults};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableState, Task};
+use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
 use peer_replication::stream::{PositionForm, TransactionSet};
@@ -60,7 +60,7 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
 pub(super) async fn streaming_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
     let owner = peer.record(job)?.claim.as_ref()?.owner.clone();
     let sink = peer.reports().ask(job, &owner).await?.sink?;
-    (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == TableState::Done)).then_some(sink)
+    (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == TableCopyState::Done)).then_some(sink)
 }
 
 pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {

@@ -6,7 +6,7 @@ use peer_cluster::health::JobPhase;
 use peer_cluster::job_table::RetryReport;
 use peer_replication::apply::Sizes;
 use peer_replication::diagnostic::Disposition;
-use peer_replication::job::{ErrorReport, PreparedStatus, TableProgress, TableState};
+use peer_replication::job::{ErrorReport, PreparedStatus, TableCopyState, TableProgress};
 use peer_replication::stream::ResyncCounts;
 use peer_replication::stream::retention::BinlogReport;
 use peer_replication::verify::{ContinuousReport, Verdict};
@@ -389,7 +389,11 @@ fn copy(line: &mut String, view: &CopyView, width: u16) {
         );
         write_wrapped(line, "", &text, width);
     }
-    let open: Vec<&TableProgress> = view.tables_detail.iter().filter(|t| t.state != TableState::Done).collect();
+    let open: Vec<&TableProgress> = view
+        .tables_detail
+        .iter()
+        .filter(|t| t.state != TableCopyState::Done)
+        .collect();
     if open.is_empty() {
         return;
     }

@@ -39,7 +39,7 @@ use peer_replication::check::finding::{Check, Severity};
 use peer_replication::check::{CheckLine, Checks, Side};
 use peer_replication::diagnostic::{Disposition, ErrorCode, Fault, Faults};
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::{ErrorReport, SinkStatus, TableProgress, TableState};
+use peer_replication::job::{ErrorReport, SinkStatus, TableCopyState, TableProgress};
 use peer_replication::text::JobPattern;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
@@ -161,7 +161,7 @@ fn orders() -> StatusView {
                 resync: None,
                 schema: "shop".into(),
                 table: "orders".into(),
-                state: TableState::Copying,
+                state: TableCopyState::Copying,
                 rows: 50_000,
                 rows_estimate: Some(200_000),
             },
@@ -169,7 +169,7 @@ fn orders() -> StatusView {
                 resync: None,
                 schema: "shop".into(),
                 table: "items".into(),
-                state: TableState::Done,
+                state: TableCopyState::Done,
                 rows: 7,
                 rows_estimate: Some(9),
             },

@@ -10,7 +10,7 @@ use std::fmt;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use peer_replication::job::skip::Skips;
-use peer_replication::job::{JobSpec, SinkStatus, TableState, Task};
+use peer_replication::job::{JobSpec, SinkStatus, TableCopyState, Task};
 use peer_replication::scope::ALL_TABLES;
 use peer_replication::serialization::{Extra, is_default};
 use peer_schema::stable_hash::hash64;
@@ -289,7 +289,7 @@ impl LastProgress {
             binlog_pos: status.binlog_pos,
             seq: status.seq,
             target_uuid: target_uuid.to_owned(),
-            is_copying: status.tables.iter().any(|table| table.state != TableState::Done),
+            is_copying: status.tables.iter().any(|table| table.state != TableCopyState::Done),
         })
     }
 

@@ -14,7 +14,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId, Seq};
 use peer_replication::job::{
     Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
-    TableProgress, TableState,
+    TableCopyState, TableProgress,
 };
 use peer_replication::link::{RecentRate, WaitClock};
 use peer_replication::scope::JobScope;
@@ -538,7 +538,7 @@ impl State {
     fn set_phase(&mut self) {
         self.status.phase = if !self.is_started {
             SinkPhase::Starting
-        } else if self.status.tables.iter().any(|table| table.state != TableState::Done) {
+        } else if self.status.tables.iter().any(|table| table.state != TableCopyState::Done) {
             SinkPhase::Copying
         } else {
             SinkPhase::Streaming
@@ -548,11 +548,11 @@ impl State {
 
 fn table(row: &CopyRow) -> TableProgress {
     let state = match (row.is_done, row.rows) {
-        (true, _) if row.lacks_indexes => TableState::Indexing,
-        (true, _) => TableState::Done,
-        (false, _) if row.is_compared() => TableState::Resyncing,
-        (false, 0) => TableState::Waiting,
-        (false, _) => TableState::Copying,
+        (true, _) if row.lacks_indexes => TableCopyState::Indexing,
+        (true, _) => TableCopyState::Done,
+        (false, _) if row.is_compared() => TableCopyState::Resyncing,
+        (false, 0) => TableCopyState::Waiting,
+        (false, _) => TableCopyState::Copying,
     };
     TableProgress {
         schema: row.table.schema.clone(),
@@ -614,12 +614,15 @@ mod tests {
             ..done(15)
         });
         let bare = meter.status();
-        assert_eq!((bare.phase, bare.tables[0].state), (SinkPhase::Copying, TableState::Indexing));
+        assert_eq!(
+            (bare.phase, bare.tables[0].state),
+            (SinkPhase::Copying, TableCopyState::Indexing)
+        );
         meter.copied(&done(15));
         assert_eq!(meter.status().phase, SinkPhase::Streaming);
         assert_eq!(
             (meter.status().tables[0].rows, meter.status().tables[0].state),
-            (15, TableState::Done)
+            (15, TableCopyState::Done)
         );
         meter.copied(&open(0));
         let restarted = meter.status();
@@ -739,7 +742,7 @@ mod tests {
         let table = meter.status().tables[0].clone();
         assert_eq!(
             (table.state, table.rows, table.rows_estimate),
-            (TableState::Copying, 400, Some(1000))
+            (TableCopyState::Copying, 400, Some(1000))
         );
         assert_eq!(meter.status().copy_rows_per_s, None, "nothing is known yet");
         for second in 1..=4 {

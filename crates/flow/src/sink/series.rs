@@ -4,7 +4,7 @@
 //! counterpart of `source::series`.
 
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::{SinkStatus, TableProgress, TableState, TaskTotals};
+use peer_replication::job::{SinkStatus, TableCopyState, TableProgress, TaskTotals};
 
 use crate::metrics::{
     APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
@@ -107,7 +107,7 @@ impl SinkSeries {
         self.copied_rows.set(total(|table| Some(table.rows)));
         self.estimated_rows.set(total(TableProgress::expected_rows));
         self.pending_tables
-            .set(total(|table| Some(u64::from(table.state != TableState::Done))));
+            .set(total(|table| Some(u64::from(table.state != TableCopyState::Done))));
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn copy_progress_sums_the_tables() {
-        let table = |state: TableState, rows| TableProgress {
+        let table = |state: TableCopyState, rows| TableProgress {
             resync: None,
             schema: "shop".into(),
             table: state.as_str().into(),
@@ -134,9 +134,9 @@ mod tests {
             assert!(text.contains(&sample), "no {sample} in {text}");
         };
         series.update_copy(&[
-            table(TableState::Done, 70),
-            table(TableState::Copying, 20),
-            table(TableState::Waiting, 0),
+            table(TableCopyState::Done, 70),
+            table(TableCopyState::Copying, 20),
+            table(TableCopyState::Waiting, 0),
         ]);
         assert_sample(COPY_APPLIED_ROWS.name, "90");
         assert_sample(COPY_ESTIMATED_ROWS.name, "270");

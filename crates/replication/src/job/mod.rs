@@ -26,5 +26,5 @@ pub use spec::{
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
     LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork,
-    SourcePhase, SourceStatus, TableProgress, TableState, TaskTotals,
+    SourcePhase, SourceStatus, TableCopyState, TableProgress, TaskTotals,
 };

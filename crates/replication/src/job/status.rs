@@ -35,7 +35,7 @@ pub enum SinkPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
-pub enum TableState {
+pub enum TableCopyState {
     Waiting,
     Copying,
     Resyncing,
@@ -44,7 +44,7 @@ pub enum TableState {
     Done,
 }
 
-impl TableState {
+impl TableCopyState {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
@@ -61,7 +61,7 @@ impl TableState {
 pub struct TableProgress {
     pub schema: String,
     pub table: String,
-    pub state: TableState,
+    pub state: TableCopyState,
     /// Rows copied or compared.
     pub rows: u64,
     /// The source's estimate of rows; `None` if it is not known.

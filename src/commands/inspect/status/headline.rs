@@ -6,7 +6,7 @@
 use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
 use peer_cluster::job_table::HoldKind;
-use peer_replication::job::{Activity, LockWait, TableState};
+use peer_replication::job::{Activity, LockWait, TableCopyState};
 use peer_replication::stream::BEHIND_MS;
 use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
 
@@ -137,7 +137,10 @@ fn copying(view: &StatusView) -> String {
         .eta_ms
         .filter(|ms| *ms > 0)
         .map(|ms| format!(", about {} left", span(ms)));
-    let is_resyncing = copy.tables_detail.iter().any(|table| table.state == TableState::Resyncing);
+    let is_resyncing = copy
+        .tables_detail
+        .iter()
+        .any(|table| table.state == TableCopyState::Resyncing);
     let activity = if is_resyncing { "resynchronizing" } else { "copying" };
     if copy.tables.is_none() {
         "is copying".to_owned()

@@ -27,7 +27,7 @@ use peer_replication::ids::JobName;
 use peer_replication::job::database::address;
 use peer_replication::job::{
     CopySuspension, ErrorReport, SinkDetails, SinkPhase, SinkSpec, SinkStatus, SinkWork, SourcePhase, SourceStatus,
-    TableProgress, TableState, Task, TaskTotals,
+    TableCopyState, TableProgress, Task, TaskTotals,
 };
 use peer_replication::redactable;
 use peer_replication::stream::retention::BinlogReport;
@@ -392,7 +392,7 @@ impl CopyView {
     pub fn new(tables: &[TableProgress], rows_per_s: Option<f64>) -> Self {
         let rows: u64 = tables.iter().map(|t| t.rows).sum();
         let rows_estimate: Option<u64> = tables.iter().map(TableProgress::expected_rows).sum();
-        let is_done = tables.iter().all(|t| t.state == TableState::Done);
+        let is_done = tables.iter().all(|t| t.state == TableCopyState::Done);
         let left = rows_estimate.map(|n| n.saturating_sub(rows));
         let eta_ms = match (is_done, left, rows_per_s) {
             (true, ..) => Some(0),
@@ -400,7 +400,7 @@ impl CopyView {
             _ => None,
         };
         Self {
-            tables_done: Some(tables.iter().filter(|t| t.state == TableState::Done).count() as u64),
+            tables_done: Some(tables.iter().filter(|t| t.state == TableCopyState::Done).count() as u64),
             tables: Some(tables.len() as u64),
             rows: Some(rows),
             rows_estimate,
