@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
-use peer_cluster::placement::ranking::rank;
+use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::error::FlowError;
 use peer_flow::metrics::BINLOG_TIME_LEFT;
 use peer_flow::timer::aligned_ticker;
@@ -55,11 +55,8 @@ pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> 
 pub(crate) fn source_peer(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
     let claim = record.claim.as_ref()?;
     let best = || {
-        rank(&record.job_spec()?, Task::Source, &view.roster)
-            .eligible
-            .into_iter()
-            .next()
-            .map(|(id, _)| id)
+        let peers = database_peers(&record.job_spec()?, Task::Source, &view.roster, Candidates::Eligible, &[]);
+        peers.ok()?.into_iter().next()
     };
     claim.source.clone().filter(|source| view.is_live(source)).or_else(best)
 }
@@ -227,8 +224,9 @@ impl WatchedJob {
             return Ok(());
         };
         applied.union(&durable);
-        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
-        let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?, &applied).await?;
+        let connector = self.peer.me().connector();
+        credentials::permit_use(&connector.database(&self.source.endpoint), SecretUse::Read)?;
+        let extent = extent::read(&ReplicaSet::of(connector, &self.source).choose().await?, &applied).await?;
         let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
@@ -269,9 +267,9 @@ impl WatchedJob {
     }
 
     async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
-        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let me = self.peer.me();
-        let server = ReplicaSet::of(&self.source).choose().await?;
+        credentials::permit_use(&me.connector().database(&self.source.endpoint), SecretUse::Read)?;
+        let server = ReplicaSet::of(me.connector(), &self.source).choose().await?;
         let log = me.relays().log_of(&self.job);
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_replication::ids::JobName;
-use peer_replication::job::TableProgress;
+use peer_replication::job::{TableCopyState, TableProgress};
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -91,11 +91,16 @@ fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
     if let Some(now) = &view.source.now {
         let _ = writeln!(text, "source: {now}");
     }
-    if let Some(work) = &view.sink.now {
+    if let Some(work) = &view.sink.work.now {
         let _ = writeln!(text, "target: {}, for {}", work.what, span(work.for_ms));
     }
-    let mut open: Vec<&TableProgress> = view.copy.tables_detail.iter().filter(|table| table.state != "done").collect();
-    open.sort_by_key(|table| table.state == "waiting");
+    let mut open: Vec<&TableProgress> = view
+        .copy
+        .tables_detail
+        .iter()
+        .filter(|table| table.state != TableCopyState::Done)
+        .collect();
+    open.sort_by_key(|table| table.state == TableCopyState::Waiting);
     if !open.is_empty() {
         let rows = open.iter().take(TABLES_MAX).map(|table| row(table, samples.rate_of(table)));
         text.push('\n');
@@ -116,13 +121,15 @@ fn row(table: &TableProgress, rows_per_s: Option<f64>) -> Vec<String> {
     let time = left.zip(rows_per_s.filter(|rate| *rate >= 1.0));
     vec![
         format!("{}.{}", table.schema, table.table),
-        table.state.clone(),
+        table.state.as_str().to_owned(),
         count(table.rows),
         estimate.map_or_else(unknown, count),
         estimate
             .filter(|n| *n > 0)
             .map_or_else(unknown, |n| format!("{} %", table.rows * 100 / n)),
-        rows_per_s.filter(|_| table.state == "copying").map_or_else(unknown, rate),
+        rows_per_s
+            .filter(|_| table.state == TableCopyState::Copying)
+            .map_or_else(unknown, rate),
         time.map_or_else(unknown, |(left, rate)| span((left as f64 / rate * 1000.0) as u64)),
     ]
 }
@@ -133,8 +140,8 @@ fn speed(view: &StatusView) -> String {
     let rows = view.rows_per_s.map(|rows| format!(", {}", rate(rows))).unwrap_or_default();
     let wire = view
         .totals
-        .bytes_wire
-        .map(|wire| format!(", {} received so far", bytes(wire)));
+        .sink
+        .map(|sink| format!(", {} received so far", bytes(sink.bytes_wire)));
     format!("lag {lag}{rows}{}", wire.unwrap_or_default())
 }
 
@@ -152,7 +159,7 @@ mod tests {
             resync: None,
             schema: "shop".into(),
             table: "orders".into(),
-            state: "copying".into(),
+            state: TableCopyState::Copying,
             rows,
             rows_estimate: Some(10_000),
         }];

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use peer_cluster::cutover::{Cutover, CutoverOptions, switch_refused};
-use peer_mysql::group_primaries::with_primaries;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
 use peer_replication::cutover::{
@@ -12,7 +11,7 @@ use peer_replication::cutover::{
 use peer_replication::diagnostic::{ErrorCode, Faults};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, Task};
+use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
 use peer_replication::stream::{PositionForm, TransactionSet};
@@ -61,7 +60,7 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
 pub(super) async fn streaming_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
     let owner = peer.record(job)?.claim.as_ref()?.owner.clone();
     let sink = peer.reports().ask(job, &owner).await?.sink?;
-    (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
+    (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == TableCopyState::Done)).then_some(sink)
 }
 
 pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
@@ -106,7 +105,7 @@ impl Readiness<'_> {
         let sink = streaming_status(self.peer, &self.spec.name).await;
         if let Some(prepared) = sink
             .as_ref()
-            .and_then(|sink| sink.prepared.as_ref())
+            .and_then(|sink| sink.details.prepared.as_ref())
             .filter(|prepared| prepared.age_ms > PREPARED_MS_MAX)
         {
             self.refuse(
@@ -477,7 +476,7 @@ impl Readiness<'_> {
             .records()
             .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record))
         {
-            let Some(other) = record.job_spec().map(with_primaries) else {
+            let Some(other) = record.job_spec().map(|other| self.peer.jobs().primaries().resolve_job(other)) else {
                 continue;
             };
             let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_ok};
-use peer_cluster::placement::ranking::{Outcome, rank};
+use futures_util::future::join_all;
 use peer_cluster::placement::reach::ServerLogin;
+use peer_mysql::connector::{Connector, Database};
 use peer_mysql::{credentials, login, preflight};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
 use peer_replication::ids::NodeId;
@@ -16,10 +16,6 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets;
 use crate::transport::message::{Request, Response};
-
-/// Maximum number of peers that test their connection to the databases. This peer is always included. A higher limit covers more
-/// of a large cluster, but causes more logins.
-pub(super) const PEERS_TO_ASK_MAX: usize = 16;
 
 /// Timeout for a peer's connection test of both databases. A hanging connection takes 5 s to fail.
 pub(super) const REACH_TIMEOUT: Duration = Duration::from_secs(6);
@@ -34,6 +30,7 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
     let received_us = me.clock().wall_us();
     let clock = me.clock().clone();
     let now_us = move || clock.wall_us();
+    let connector = me.connector();
     let spec = &question.spec;
     let task = if question.part == CheckPart::Source {
         Task::Source
@@ -41,13 +38,15 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
         Task::Sink
     };
     let inspected = match question.part {
-        CheckPart::Source | CheckPart::Target | CheckPart::Writers if let Err(error) = credentials::permit(spec, task) => {
+        CheckPart::Source | CheckPart::Target | CheckPart::Writers
+            if let Err(error) = credentials::permit(connector, spec, task) =>
+        {
             Err(error)
         }
-        CheckPart::Reach => Ok(check_reachability(spec).await),
-        CheckPart::Source => preflight::check_source(&question, &now_us).await,
-        CheckPart::Target => targets::check(&question, &now_us).await,
-        CheckPart::Writers => targets::writers(&question).await,
+        CheckPart::Reach => Ok(check_reachability(connector, spec).await),
+        CheckPart::Source => preflight::check_source(connector, &question, &now_us).await,
+        CheckPart::Target => targets::check(connector, &question, &now_us).await,
+        CheckPart::Writers => targets::writers(connector, &question).await,
         CheckPart::Certificate(task) => {
             let DatabaseSpec { host, port, .. } = spec.database(task);
             login::server_certificate(host, *port).await.map(|certificate| CheckReport {
@@ -70,14 +69,19 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
     report
 }
 
-async fn check_reachability(spec: &JobSpec) -> CheckReport {
-    let sources = spec.source.servers();
+async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckReport {
+    let sources: Vec<Database> = spec
+        .source
+        .servers()
+        .iter()
+        .map(|server| connector.database(server))
+        .collect();
     let (sources_lost, target_lost) = tokio::join!(
         join_all(sources.iter().map(preflight::probe)),
-        targets::try_login(ServerLogin::from_sink(&spec.sink))
+        targets::try_login(connector, ServerLogin::from_sink(&spec.sink))
     );
     let forbidden = |task| {
-        credentials::permit(spec, task).err().map(|error| ConnectFailure {
+        credentials::permit(connector, spec, task).err().map(|error| ConnectFailure {
             fault: error.fault(),
             is_refused: true,
         })
@@ -98,29 +102,6 @@ async fn check_reachability(spec: &JobSpec) -> CheckReport {
 pub(super) struct PeerResponse {
     pub(super) report: CheckReport,
     pub clock: ClockReading,
-}
-
-/// Calls `ask` concurrently for the live peers that meet a task's requirements, whether or not they have room for the task.
-/// Returns the first success, or else the last error.
-pub(super) async fn ask_any<T, F: Future<Output = Result<T, String>>>(
-    me: &PeerContext,
-    spec: &JobSpec,
-    task: Task,
-    ask: impl Fn(NodeId) -> F,
-) -> Result<T, String> {
-    let ranking = rank(spec, task, &me.roster().borrow());
-    let suitable = ranking
-        .verdicts
-        .iter()
-        .filter(|one| !matches!(one.verdict, Outcome::Dead | Outcome::Excluded));
-    let attempts: Vec<_> = suitable
-        .take(PEERS_TO_ASK_MAX)
-        .map(|one| Box::pin(ask(one.peer.clone())))
-        .collect();
-    if attempts.is_empty() {
-        return Err(ranking.unplaced_reason(task));
-    }
-    select_ok(attempts).await.map(|(answer, _)| answer)
 }
 
 /// Runs one part of a check on the given peer, which may be this peer.

@@ -14,7 +14,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, NodeId, Seq};
 use peer_replication::job::{
     Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
-    TableProgress,
+    TableCopyState, TableProgress,
 };
 use peer_replication::link::{RecentRate, WaitClock};
 use peer_replication::scope::JobScope;
@@ -217,7 +217,7 @@ impl SinkMeter {
         if transaction.is_some() {
             state.moved_at = now;
         }
-        state.status.transaction = transaction;
+        state.status.details.transaction = transaction;
         state.waits_since = state.waits_since.map(|_| now);
     }
 
@@ -240,7 +240,7 @@ impl SinkMeter {
     }
 
     pub fn set_writer_limit(&self, limit: Option<WriterLimit>) {
-        self.state.lock().status.writer_limit = limit;
+        self.state.lock().status.details.writer_limit = limit;
     }
 
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
@@ -361,8 +361,8 @@ impl SinkMeter {
         state.prepared = None;
         state.uncommitted = None;
         state.causes.remove(&StallSource::SourceAddress);
-        state.status.transaction = None;
-        state.status.writer_limit = None;
+        state.status.details.transaction = None;
+        state.status.details.writer_limit = None;
         state.work = None;
     }
 
@@ -391,18 +391,18 @@ impl SinkMeter {
         state.status.applied = state.applied.to_string();
         state.status.seq = state.durable_seq;
         state.status.lag_ms = state.lag.lag_ms(now);
-        state.status.work = state.activity(now);
+        state.status.work.now = state.activity(now);
         state
             .target_wait
-            .set(now, state.queue.items > 0 || state.status.work.is_some());
+            .set(now, state.queue.items > 0 || state.status.work.now.is_some());
         state.status.target_wait = state.target_wait.read(now);
         state.status.queue_bytes = state.queue.bytes as u64;
-        state.status.lock_wait = state.lock_wait.clone().filter(|_| state.status.work.is_some());
+        state.status.work.waits_for = state.lock_wait.clone().filter(|_| state.status.work.now.is_some());
         state.status.copy_held = state.copy_held(now);
-        state.status.prepared = state.prepared_status(now);
-        state.status.commits = state.commits.recent(now);
-        state.status.row_by_row = state.row_by_row.report(now);
-        state.status.verification = self.feed.report();
+        state.status.details.prepared = state.prepared_status(now);
+        state.status.details.commits = state.commits.recent(now);
+        state.status.details.row_by_row = state.row_by_row.report(now);
+        state.status.details.verification = self.feed.report();
         let mut status = state.status.clone();
         if let Some(cause) = state.cause(now) {
             (status.reason, status.reason_code) = (Some(cause), None);
@@ -478,7 +478,7 @@ impl State {
     fn copy_held(&self, now: Duration) -> Option<CopySuspension> {
         let lag_ms = self.lag.lag_ms(now).filter(|_| !self.status.read.is_empty())?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;
-        let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying" | "resyncing");
+        let is_read = |table: &TableProgress| !table.state.has_all_rows();
         (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopySuspension { lag_ms, lag_max_ms })
     }
 
@@ -538,7 +538,7 @@ impl State {
     fn set_phase(&mut self) {
         self.status.phase = if !self.is_started {
             SinkPhase::Starting
-        } else if self.status.tables.iter().any(|table| table.state != "done") {
+        } else if self.status.tables.iter().any(|table| table.state != TableCopyState::Done) {
             SinkPhase::Copying
         } else {
             SinkPhase::Streaming
@@ -548,16 +548,16 @@ impl State {
 
 fn table(row: &CopyRow) -> TableProgress {
     let state = match (row.is_done, row.rows) {
-        (true, _) if row.lacks_indexes => "indexing",
-        (true, _) => "done",
-        (false, _) if row.is_compared() => "resyncing",
-        (false, 0) => "waiting",
-        (false, _) => "copying",
+        (true, _) if row.lacks_indexes => TableCopyState::Indexing,
+        (true, _) => TableCopyState::Done,
+        (false, _) if row.is_compared() => TableCopyState::Resyncing,
+        (false, 0) => TableCopyState::Waiting,
+        (false, _) => TableCopyState::Copying,
     };
     TableProgress {
         schema: row.table.schema.clone(),
         table: row.table.table.clone(),
-        state: state.into(),
+        state,
         rows: row.rows,
         rows_estimate: row.rows_estimate,
         resync: row.is_compared().then_some(row.resync),
@@ -614,12 +614,15 @@ mod tests {
             ..done(15)
         });
         let bare = meter.status();
-        assert_eq!((bare.phase, bare.tables[0].state.as_str()), (SinkPhase::Copying, "indexing"));
+        assert_eq!(
+            (bare.phase, bare.tables[0].state),
+            (SinkPhase::Copying, TableCopyState::Indexing)
+        );
         meter.copied(&done(15));
         assert_eq!(meter.status().phase, SinkPhase::Streaming);
         assert_eq!(
-            (meter.status().tables[0].rows, meter.status().tables[0].state.as_str()),
-            (15, "done")
+            (meter.status().tables[0].rows, meter.status().tables[0].state),
+            (15, TableCopyState::Done)
         );
         meter.copied(&open(0));
         let restarted = meter.status();
@@ -668,7 +671,7 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         let status = meter.status();
         assert_eq!((status.caught_up, status.lag_ms), (true, Some(0)));
-        let prepared = status.prepared.expect("one is prepared");
+        let prepared = status.details.prepared.expect("one is prepared");
         assert_eq!((prepared.transactions, prepared.age_ms), (2, 6000));
         meter.prepared(None);
         let gtid = "u:7".to_owned();
@@ -678,10 +681,10 @@ mod tests {
             bytes: 90,
         };
         meter.set_large_transaction(Some(large.clone()));
-        assert_eq!(meter.status().transaction, Some(large));
+        assert_eq!(meter.status().details.transaction, Some(large));
         meter.forget_received();
-        assert_eq!(meter.status().transaction, None, "it ended with its stream");
-        assert_eq!(meter.status().prepared, None);
+        assert_eq!(meter.status().details.transaction, None, "it ended with its stream");
+        assert_eq!(meter.status().details.prepared, None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -738,8 +741,8 @@ mod tests {
         meter.acquired(Epoch(2), &progress);
         let table = meter.status().tables[0].clone();
         assert_eq!(
-            (table.state.as_str(), table.rows, table.rows_estimate),
-            ("copying", 400, Some(1000))
+            (table.state, table.rows, table.rows_estimate),
+            (TableCopyState::Copying, 400, Some(1000))
         );
         assert_eq!(meter.status().copy_rows_per_s, None, "nothing is known yet");
         for second in 1..=4 {
@@ -758,13 +761,13 @@ mod tests {
         meter.started(&set(5), &[]);
         tokio::time::advance(Duration::from_secs(60)).await;
         assert!(
-            meter.status().work.is_none() && !meter.is_waiting_for_target(),
+            meter.status().work.now.is_none() && !meter.is_waiting_for_target(),
             "nothing is to be done"
         );
         let gtid: TransactionId = "3e11fa47-71ca-11e1-9e33-c80aa9429562:6".parse().expect("a GTID");
         meter.received(&gtid, None, 1);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(meter.status().work, None);
+        assert_eq!(meter.status().work.now, None);
         tokio::time::advance(Duration::from_secs(3)).await;
         let wait = LockWait {
             holder: None,
@@ -773,16 +776,19 @@ mod tests {
         assert!(meter.is_waiting_for_target());
         meter.lock_wait(Some(wait.clone()));
         let busy = meter.status();
-        let work = busy.work.expect("a change waits");
-        assert_eq!((&*work.what, work.for_ms, busy.lock_wait), ("writing rows", 4000, Some(wait)));
+        let work = busy.work.now.expect("a change waits");
+        assert_eq!(
+            (&*work.what, work.for_ms, busy.work.waits_for),
+            ("writing rows", 4000, Some(wait))
+        );
         commit(&meter, 6, 1);
-        assert_eq!((meter.status().work, meter.status().lock_wait), (None, None));
+        assert_eq!((meter.status().work.now, meter.status().work.waits_for), (None, None));
         meter.start_statement("ALTER TABLE shop.orders".into());
         tokio::time::advance(Duration::from_secs(38)).await;
-        let work = meter.status().work.expect("a schema change runs");
+        let work = meter.status().work.now.expect("a schema change runs");
         assert_eq!((&*work.what, work.for_ms), ("ALTER TABLE shop.orders", 38_000));
         meter.set_activity(None);
-        assert_eq!(meter.status().work, None);
+        assert_eq!(meter.status().work.now, None);
     }
 
     #[tokio::test(start_paused = true)]

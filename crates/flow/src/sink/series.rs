@@ -4,7 +4,7 @@
 //! counterpart of `source::series`.
 
 use peer_replication::ids::{Epoch, JobName};
-use peer_replication::job::{SinkStatus, TableProgress, TaskTotals};
+use peer_replication::job::{SinkStatus, TableCopyState, TableProgress, TaskTotals};
 
 use crate::metrics::{
     APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
@@ -72,7 +72,7 @@ impl SinkSeries {
         self.transactions.increment(totals.transactions - self.last.transactions);
         self.groups.increment(totals.groups - self.last.groups);
         self.rows.increment(totals.rows - self.last.rows);
-        let one_by_one = status.row_by_row.iter().map(|table| table.rows).sum::<u64>();
+        let one_by_one = status.details.row_by_row.iter().map(|table| table.rows).sum::<u64>();
         self.one_by_one.increment(one_by_one - self.last_one_by_one);
         self.last_one_by_one = one_by_one;
         if status.epoch == self.epoch {
@@ -84,7 +84,7 @@ impl SinkSeries {
         self.lag.set(status.lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64 / 1000.0));
         self.queue.set(status.queue_bytes as f64);
         self.target_wait.update(status.target_wait.total_ms);
-        let report = status.verification.as_ref();
+        let report = status.details.verification.as_ref();
         let compared = report.map_or(0, |report| report.changed.compared);
         self.compared.increment(compared.saturating_sub(self.last_compared));
         self.last_compared = compared;
@@ -106,7 +106,8 @@ impl SinkSeries {
         };
         self.copied_rows.set(total(|table| Some(table.rows)));
         self.estimated_rows.set(total(TableProgress::expected_rows));
-        self.pending_tables.set(total(|table| Some(u64::from(table.state != "done"))));
+        self.pending_tables
+            .set(total(|table| Some(u64::from(table.state != TableCopyState::Done))));
     }
 }
 
@@ -117,11 +118,11 @@ mod tests {
 
     #[test]
     fn copy_progress_sums_the_tables() {
-        let table = |state: &str, rows| TableProgress {
+        let table = |state: TableCopyState, rows| TableProgress {
             resync: None,
             schema: "shop".into(),
-            table: state.into(),
-            state: state.into(),
+            table: state.as_str().into(),
+            state,
             rows,
             rows_estimate: Some(100),
         };
@@ -132,7 +133,11 @@ mod tests {
             let sample = format!("{name}{{task=\"a/sink\"}} {value}\n");
             assert!(text.contains(&sample), "no {sample} in {text}");
         };
-        series.update_copy(&[table("done", 70), table("copying", 20), table("waiting", 0)]);
+        series.update_copy(&[
+            table(TableCopyState::Done, 70),
+            table(TableCopyState::Copying, 20),
+            table(TableCopyState::Waiting, 0),
+        ]);
         assert_sample(COPY_APPLIED_ROWS.name, "90");
         assert_sample(COPY_ESTIMATED_ROWS.name, "270");
         assert_sample(COPY_PENDING_TABLES.name, "2");

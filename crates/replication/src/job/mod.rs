@@ -31,6 +31,6 @@ pub use spec::{
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
-    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkPhase, SinkStatus, SourcePhase, SourceStatus,
-    TableProgress, TaskTotals,
+    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork,
+    SourcePhase, SourceStatus, TableCopyState, TableProgress, TaskTotals,
 };
