@@ -11,7 +11,7 @@ use crate::store::database::FILE_NAME;
 
 /// One record per line: its hash, and the JSON that is both stored and sent to other peers.
 const JOB_TABLE: &str = include_str!("../../tests/golden/v1/job-table.txt");
-const TABLE_HASH: &str = "89017ba72701773745baefe96641face0706b07d67ce9c040dba83c38bfb5b02";
+const TABLE_HASH: &str = "d00c08824ccbdcda47fae240218d78a7487659d22c691f14900abecff27673e4";
 
 /// The store of a real peer. It holds a token, and the records of `JOB_TABLE` that have no claim.
 const STORE: &[u8] = include_bytes!("../../tests/golden/v1/peer.redb.zst");
