@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
-use peer_cluster::placement::{Candidates, database_peers};
+use peer_cluster::placement::ranking::rank;
 use peer_flow::error::FlowError;
 use peer_flow::metrics::BINLOG_TIME_LEFT;
 use peer_flow::timer::aligned_ticker;
@@ -20,6 +20,7 @@ use peer_mysql::source::binlog::{ReaderOptions, extent};
 use peer_mysql::stages::{DUMP_HEARTBEAT, relay};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, NodeId};
+use peer_replication::job::document::ignores_binlog;
 use peer_replication::job::{SourceSpec, Task};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::retention::BinlogReport;
@@ -54,17 +55,19 @@ pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> 
 /// run the task.
 pub(crate) fn source_peer(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
     let claim = record.claim.as_ref()?;
+    // The sink's peer is not considered, because the binlog must also be watched while the target's site is cut off.
     let best = || {
-        let peers = database_peers(&record.job_spec()?, Task::Source, &view.roster, Candidates::Eligible, &[]);
-        peers.ok()?.into_iter().next()
+        let (peer, _) = rank(&record.job_spec()?, Task::Source, &view.roster)
+            .eligible
+            .into_iter()
+            .next()?;
+        Some(peer)
     };
     claim.source.clone().filter(|source| view.is_live(source)).or_else(best)
 }
 
 fn needs_binlog(record: &JobRecord) -> bool {
-    let is_ignored = record
-        .newest_spec()
-        .is_some_and(|(_, entry)| entry.spec["source"]["binlog"] == false);
+    let is_ignored = record.newest_spec().is_some_and(|(_, entry)| ignores_binlog(&entry.spec));
     record.is_alive()
         && !is_ignored
         && !Cutover::is_retired(record)

@@ -25,7 +25,6 @@ fn with_json(before: &str, json: &str, behind: &str) -> String {
     format!("{before}{text}{behind}")
 }
 
-/// A job as it is stored and sent.
 const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]},"scope":null,"acknowledged":null,"next_scope":null,"skips_backlog":false,"unfinished":"","skips":"","target_uuid":""}"#;
 const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
 const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;
@@ -49,7 +48,13 @@ fn spec() -> JobSpec {
     peer_replication::fixtures::spec("j")
 }
 
-/// A spec may gain keys within one wire version, so its golden data is the job table's.
+/// A spec is sent with its defaults, and may gain keys within one wire version. Its golden data is therefore only decoded.
+#[test]
+fn golden_spec_is_read() {
+    let golden = include_str!("../../tests/golden/v1/job-spec.json");
+    assert_eq!(serde_json::from_str::<JobSpec>(golden).expect("a job"), spec());
+}
+
 fn spec_json() -> String {
     serde_json::to_string(&spec()).expect("a spec serializes")
 }

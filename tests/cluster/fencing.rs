@@ -16,6 +16,10 @@ use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, 
 
 use crate::support;
 
+fn ownership_of(fixture: &TargetFixture) -> Ownership {
+    Ownership::new(&Connector::for_command(), &fixture.sink)
+}
+
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn each_new_owner_gets_a_higher_epoch() {
@@ -68,10 +72,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let acquired = Target::acquire(&unshared(&fixture.sink), fixture.request("b"))
         .await
         .map(drop);
-    let inspected = Ownership::new(&Connector::for_command(), &fixture.sink)
-        .inspect(&fixture.job)
-        .await
-        .map(drop);
+    let inspected = ownership_of(&fixture).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
             matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
@@ -112,12 +113,7 @@ async fn takeover_writes_its_epoch_to_the_progress_row() {
     let new = fixture.acquire("b").await;
     let found = format!("SELECT epoch FROM {}.progress WHERE job <> ''", fixture.schema.meta);
     assert_eq!(servers().target.number(&found).await, new.epoch().0);
-    assert!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .fence_out(&fixture.request("c"))
-            .await
-            .is_ok()
-    );
+    assert!(ownership_of(&fixture).fence_out(&fixture.request("c")).await.is_ok());
     assert_eq!(servers().target.number(&found).await, new.epoch().0 + 1, "stop --fence");
 }
 
@@ -369,7 +365,7 @@ async fn only_the_newest_of_racing_owners_commits() {
             ),
         }
     }
-    let newest = Ownership::new(&Connector::for_command(), &fixture.sink)
+    let newest = ownership_of(&fixture)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -416,7 +412,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
     let mut other_instance = fixture.request("b");
     other_instance.instance = JobInstanceId("2".repeat(32));
     for request in [other_cluster, other_instance] {
-        let purged = Ownership::new(&Connector::for_command(), &fixture.sink).purge(&request).await;
+        let purged = ownership_of(&fixture).purge(&request).await;
         assert!(matches!(purged, Err(Error::ForeignProgress { .. })), "{purged:?}");
         let error = Target::acquire(&unshared(&fixture.sink), request).await.expect_err("refused");
         let text = error.to_string();
@@ -427,7 +423,7 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
         );
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
-    let row = Ownership::new(&Connector::for_command(), &fixture.sink)
+    let row = ownership_of(&fixture)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -451,7 +447,7 @@ async fn released_job_has_no_owner_and_keeps_its_epoch() {
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));
     target.release().await.expect("released");
-    let row = Ownership::new(&Connector::for_command(), &fixture.sink)
+    let row = ownership_of(&fixture)
         .inspect(&fixture.job)
         .await
         .expect("read")
@@ -494,34 +490,17 @@ async fn purge_fences_the_owner_and_removes_only_its_job() {
     let mut request = fixture.request("a");
     request.job = other.clone();
     let survivor = Target::acquire(&unshared(&fixture.sink), request).await.expect("acquired");
+    assert!(ownership_of(&fixture).purge(&fixture.request("b")).await.expect("purged"));
     assert!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .purge(&fixture.request("b"))
-            .await
-            .expect("purged")
-    );
-    assert!(
-        !Ownership::new(&Connector::for_command(), &fixture.sink)
+        !ownership_of(&fixture)
             .purge(&fixture.request("b"))
             .await
             .expect("nothing left")
     );
     assert!(target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_err());
     assert!(fixture.rows().await.is_empty());
-    assert_eq!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .inspect(&fixture.job)
-            .await
-            .expect("read"),
-        None
-    );
-    assert!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .inspect(&other)
-            .await
-            .expect("read")
-            .is_some()
-    );
+    assert_eq!(ownership_of(&fixture).inspect(&fixture.job).await.expect("read"), None);
+    assert!(ownership_of(&fixture).inspect(&other).await.expect("read").is_some());
     survivor.close().await;
 }
 
@@ -535,10 +514,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
         request
     };
     assert_eq!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .earlier_incarnations(&asked(9))
-            .await
-            .expect("reached"),
+        ownership_of(&fixture).earlier_incarnations(&asked(9)).await.expect("reached"),
         [],
         "no schema yet"
     );
@@ -551,10 +527,7 @@ async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
             .close()
             .await;
     }
-    let found = Ownership::new(&Connector::for_command(), &fixture.sink)
-        .earlier_incarnations(&asked(7))
-        .await
-        .expect("reached");
+    let found = ownership_of(&fixture).earlier_incarnations(&asked(7)).await.expect("reached");
     let incarnations: Vec<u64> = found.iter().map(|(job, _)| job.incarnation.0).collect();
     assert_eq!(incarnations, [1, 5], "not the one asked about, and none of another cluster");
     assert!(found.iter().all(|(_, instance)| *instance == fixture.request("a").instance));
@@ -598,7 +571,7 @@ async fn missing_create_privilege_is_a_fatal_error() {
 #[ignore = "needs MySQL"]
 async fn closed_fence_rejects_owners_unaware_of_the_stop() {
     let fixture = TargetFixture::new("shut").await;
-    let nobody = Ownership::new(&Connector::for_command(), &fixture.sink)
+    let nobody = ownership_of(&fixture)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached");
@@ -608,7 +581,7 @@ async fn closed_fence_rejects_owners_unaware_of_the_stop() {
         .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect("applied");
-    let ended = Ownership::new(&Connector::for_command(), &fixture.sink)
+    let ended = ownership_of(&fixture)
         .fence_out(&fixture.request("asked"))
         .await
         .expect("reached")
@@ -647,22 +620,12 @@ async fn adoption_keeps_progress_and_fences_the_old_owner() {
     let mut ours = fixture.request("b");
     ours.cluster_id = peer_replication::ids::ClusterId("d".repeat(64));
     ours.instance = JobInstanceId("2".repeat(32));
-    let foreign = Ownership::new(&Connector::for_command(), &fixture.sink)
-        .fence_out(&ours)
-        .await
-        .expect_err("not ours to stop");
+    let foreign = ownership_of(&fixture).fence_out(&ours).await.expect_err("not ours to stop");
     assert!(matches!(foreign, Error::ForeignProgress { .. }), "{foreign:?}");
-    let ended = Ownership::new(&Connector::for_command(), &fixture.sink)
-        .adopt(&ours)
-        .await
-        .expect("reached")
-        .expect("a row");
+    let ended = ownership_of(&fixture).adopt(&ours).await.expect("reached").expect("a row");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     assert_eq!(
-        Ownership::new(&Connector::for_command(), &fixture.sink)
-            .adopt(&ours)
-            .await
-            .expect("reached"),
+        ownership_of(&fixture).adopt(&ours).await.expect("reached"),
         None,
         "it is ours now"
     );

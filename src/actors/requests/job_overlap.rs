@@ -16,6 +16,7 @@ use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
 use peer_replication::check::{CheckPart, CheckRequest};
 use peer_replication::diagnostic::Fault;
 use peer_replication::ids::JobName;
+use peer_replication::job::document::has_reverse_job;
 use peer_replication::job::{JobSpec, Task, pair};
 
 use crate::actors::handle::PeerHandle;
@@ -149,6 +150,6 @@ pub(crate) fn paired_with<'a>(table: &'a TableView, job: &'a JobName) -> impl It
     table.records().filter(|record| {
         record
             .newest_spec()
-            .is_some_and(|(_, entry)| entry.spec["sink"]["reverse_job"] == job.0)
+            .is_some_and(|(_, entry)| has_reverse_job(&entry.spec, job))
     })
 }

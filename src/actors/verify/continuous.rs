@@ -17,6 +17,7 @@ use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::verify::comparison::{self, VerifyArgs, key_text};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobId;
+use peer_replication::job::document::verifies_continuously;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::verify::{
@@ -96,8 +97,7 @@ fn version_to_verify(peer: &PeerHandle, job: &JobId) -> Option<u64> {
     let jobs = peer.jobs().view();
     let record = jobs.get(&job.name).filter(|record| record.incarnation == job.incarnation)?;
     let (_, entry) = record.newest_spec()?;
-    entry.spec.get("verify")?;
-    Some(record.version())
+    verifies_continuously(&entry.spec).then(|| record.version())
 }
 
 /// Removes the result of a stopped verification from the job's status.

@@ -1,8 +1,10 @@
 //! `set`: creates a new version of a job with changed settings.
 
 use clap::Args;
+use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_replication::ids::JobName;
+use peer_replication::job::update_plan::settable_keys;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,11 +22,7 @@ use crate::config::job::parse_settings;
 
 /// Change settings of a running job
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(
-    after_help = "Example: peer set orders link.rate=\"10 MB/s\" apply.group_transactions=500\n\n\
-    Keys: link.rate, link.batch_bytes, link.batch_delay, apply.group_transactions, apply.group_bytes,\n\
-    apply.check, apply.connections, sink.on_conflict"
-)]
+#[command(after_help = example_and_keys())]
 pub struct Set {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -33,6 +31,11 @@ pub struct Set {
     #[arg(required = true, value_name = "KEY=VALUE")]
     #[serde(serialize_with = "write_lines", deserialize_with = "read_lines")]
     pub settings: Vec<String>,
+}
+
+fn example_and_keys() -> String {
+    let keys = settable_keys().sorted().join("\n  ");
+    format!("Example: peer set orders link.rate=\"10 MB/s\" apply.group_transactions=500\n\nKeys:\n  {keys}")
 }
 
 fn write_lines<S: Serializer>(settings: &[String], serializer: S) -> Result<S::Ok, S::Error> {
@@ -72,7 +75,7 @@ impl PeerCommand for Set {
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
         let record = live_job(peer, &self.job)?;
-        if let Some(setting) = settings.iter().find(|setting| setting.affects_conflicts()) {
+        if let Some(setting) = settings.iter().find(|setting| setting.needs_mysql_target()) {
             parse_stored_spec(&record)?
                 .require_mysql(&format!("`{setting}`"))
                 .map_err(CommandError::invalid)?;

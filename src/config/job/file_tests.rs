@@ -447,6 +447,7 @@ fn ddl_policy_is_global_or_per_kind() {
         let parsed = parse_job(&SMALL.replace("[sink]", &format!("[sink]\n{line}")));
         parsed.map(|job| job.sink.as_mysql().expect("MySQL").on_ddl.clone())
     };
+    assert_eq!(on_ddl("on_ddl = {}"), on_ddl(""));
     let all = on_ddl("on_ddl = \"pause\"").expect("reads");
     assert_eq!(all.action(DdlKind::Truncate), DdlAction::Pause);
     let some = on_ddl("on_ddl = { drop-column = \"pause\", drop-table = \"skip\" }").expect("reads");

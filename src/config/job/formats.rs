@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use peer_flow::login::secrets;
 use peer_replication::ids::JobName;
-use peer_replication::job::database::{GROUP_PREFIX, format_address};
+use peer_replication::job::database::{GROUP_PREFIX, format_address, split_address};
 use peer_replication::job::kafka::topic::{TopicTemplate, is_topic_name};
 use peer_replication::serialization::TextFormat;
 use peer_replication::stream::TransactionSet;
@@ -166,8 +166,7 @@ fn without_braces(text: &str) -> String {
 
 /// Reads `HOST:PORT`; `None` if the text is something else.
 pub(crate) fn host_and_port(text: &str) -> Option<(String, u16)> {
-    let (host, port) = secrets::parse_endpoint(text)
-        .and(text.trim().rsplit_once(':'))
-        .filter(|(host, _)| !host.starts_with(GROUP_PREFIX) && host.len() <= 255 && !host.contains(char::is_control))?;
-    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+    secrets::parse_endpoint(text)?;
+    split_address(text.trim())
+        .filter(|(host, _)| !host.starts_with(GROUP_PREFIX) && host.len() <= 255 && !host.contains(char::is_control))
 }

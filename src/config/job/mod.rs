@@ -18,8 +18,11 @@ mod reader;
 mod set;
 mod tables;
 
+use std::collections::BTreeMap;
+
 use peer_cluster::placement::reach;
 use peer_replication::apply::RowCheck;
+use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::Faults;
 use peer_replication::job::database::address;
 use peer_replication::job::document::add_implied_values;
@@ -102,6 +105,9 @@ fn deserialize(file: &Entry, skipped_ddl: &[DdlKind]) -> Option<JobSpec> {
     ddl::remove_skipped_kinds(&mut document);
     let mut spec: JobSpec = serde_json::from_value(document).ok()?;
     if let Some(sink) = spec.sink.as_mysql_mut() {
+        if sink.on_ddl == DdlPolicy::ByKind(BTreeMap::new()) {
+            sink.on_ddl = DdlPolicy::default();
+        }
         for kind in skipped_ddl {
             sink.on_ddl.skip(*kind);
         }

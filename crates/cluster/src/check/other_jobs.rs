@@ -3,8 +3,9 @@
 use peer_replication::check::GuardContext;
 use peer_replication::check::circular::{OtherJob, finding, likely_tables, rings, sources};
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::document::has_loop_guard;
+use peer_replication::job::{JobSpec, target_endpoint};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -37,12 +38,8 @@ impl PrecedingJobs {
             .filter_map(|other| Some(&other.newest_spec()?.1.spec))
             .collect();
         let home = sources(spec);
-        let writes_home = |spec: &&Value| {
-            let sink = &spec["sink"];
-            home.iter().any(|(host, port)| {
-                sink["port"] == *port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == *host)
-            })
-        };
+        let writes_home =
+            |spec: &&Value| target_endpoint(spec).is_some_and(|target| home.contains(&(target.host.to_lowercase(), target.port)));
         let is_alone = !specs.iter().any(writes_home);
         Self {
             specs: if is_alone {
@@ -98,7 +95,7 @@ pub fn guard_context<'a>(
 ) -> GuardContext {
     let has_guard = |record: &&JobRecord| {
         let newest = record.newest_spec().filter(|_| record.is_alive());
-        newest.is_some_and(|(_, entry)| entry.spec["sink"]["loop"] == "guard")
+        newest.is_some_and(|(_, entry)| has_loop_guard(&entry.spec))
     };
     let own = resolve(spec.clone());
     let mut context = GuardContext::default();
@@ -115,4 +112,44 @@ pub fn guard_context<'a>(
         }
     }
     context
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_replication::fixtures::spec;
+    use peer_replication::ids::Incarnation;
+    use peer_replication::job::document::to_document;
+    use peer_schema::sql::name::TableName;
+
+    use super::*;
+    use crate::job_table::record::{Dot, SpecEntry};
+
+    fn job(name: &str, source: &str, target: &str) -> (JobRecord, JobSpec) {
+        let mut spec = spec(name);
+        spec.source.endpoint.host = source.into();
+        spec.sink.endpoint_mut().host = target.into();
+        spec.tables = vec![TableName::new("shop", "orders")];
+        let entry = SpecEntry {
+            spec: to_document(&spec),
+            ..SpecEntry::default()
+        };
+        let record = JobRecord {
+            name: spec.name.clone(),
+            incarnation: Incarnation(1),
+            spec: [(Dot::default(), entry)].into(),
+            ..JobRecord::default()
+        };
+        (record, spec)
+    }
+
+    #[test]
+    fn second_job_of_an_unguarded_ring_is_refused() {
+        for (east, west) in [("db1", "db2"), ("group:east", "group:west")] {
+            let (first, first_spec) = job("a", east, west);
+            let (second, second_spec) = job("b", west, east);
+            let refusal = |record, spec| PrecedingJobs::new(record, spec, [&first, &second].into_iter()).refusal(spec);
+            assert!(refusal(&first, &first_spec).is_none(), "{east}");
+            assert!(refusal(&second, &second_spec).is_some(), "{east}");
+        }
+    }
 }

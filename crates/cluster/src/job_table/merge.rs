@@ -55,7 +55,7 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
         incarnation: a.incarnation,
         instance: a.instance.clone().min(b.instance.clone()),
         vv,
-        spec: merge_dotted(&a.spec, &a.vv, &b.spec, &b.vv, with_passwords),
+        spec: merge_dotted(&a.spec, &a.vv, &b.spec, &b.vv, prefer_passwords),
         holds: merge_dotted(&a.holds, &a.vv, &b.holds, &b.vv, larger),
         restart: a.restart.max(b.restart),
         history: merge_history(&a.history, &b.history),
@@ -276,7 +276,7 @@ fn larger<'a, T: Serialize>(a: &'a T, b: &'a T) -> &'a T {
 }
 
 /// Like [`larger`], but a spec that was restored from a snapshot without passwords loses against its original.
-fn with_passwords<'a>(a: &'a SpecEntry, b: &'a SpecEntry) -> &'a SpecEntry {
+fn prefer_passwords<'a>(a: &'a SpecEntry, b: &'a SpecEntry) -> &'a SpecEntry {
     if a == b {
         return a;
     }

@@ -2,6 +2,7 @@
 //!
 //! Used by `peer plan`, `peer check`, `peer verify`, cutovers and the commands that read a target. A job's placement rules say
 //! which peers are meant to reach a database. Whether a login succeeds is known only when a peer has tried it.
+//! `peer check` also has live peers try it, and `check::cluster::inspector` chooses among those that succeeded.
 
 use peer_replication::ids::NodeId;
 use peer_replication::job::{JobSpec, Task};

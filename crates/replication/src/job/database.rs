@@ -42,6 +42,12 @@ pub fn format_address(host: &str, port: u16) -> String {
     format!("{host}:{port}")
 }
 
+/// The inverse of [`format_address`]. It does not check the host.
+pub fn split_address(address: &str) -> Option<(String, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+}
+
 impl DatabaseSpec {
     /// Returns the secret that holds a Kafka sink's `client_certificate`. Such a sink has a secret, but no user.
     pub fn certificate_secret(&self) -> Option<&str> {

@@ -6,6 +6,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::apply::conflict::RowCheck;
+use crate::ids::JobName;
 use crate::job::database::TlsMode;
 use crate::job::key::{JobKey, KeyTable};
 use crate::job::spec::{ApplySpec, JobSpec};
@@ -94,7 +95,7 @@ fn implied_values(document: &Value) -> Vec<(&'static str, &'static str, Value)> 
     } else {
         values.push(("sink", "tls", json!(mysql_tls(sink))));
     }
-    if sink["loop"] == "guard" {
+    if has_loop_guard(document) {
         // The key alone does not reveal a concurrent change to the row.
         apply.check = RowCheck::Image;
     }
@@ -129,18 +130,43 @@ pub(crate) fn remove_implied_values(document: &mut Value) {
     }
 }
 
+// The next functions serve callers that look at every job of the cluster, for which reading each whole spec would be too slow.
+
+pub fn has_loop_guard(document: &Value) -> bool {
+    document["sink"]["loop"] == "guard"
+}
+
+pub fn has_reverse_job(document: &Value, job: &JobName) -> bool {
+    document["sink"]["reverse_job"] == job.0
+}
+
+pub fn ignores_binlog(document: &Value) -> bool {
+    document["source"]["binlog"] == false
+}
+
+pub fn verifies_continuously(document: &Value) -> bool {
+    document.get("verify").is_some_and(|verify| verify != "manual")
+}
+
+/// Whether the value of a key of `[source]` or `[sink]` is secret, also if this version does not know the key.
+pub(crate) fn is_password(key: &str) -> bool {
+    key.ends_with("password")
+}
+
 /// Returns the plain-text passwords of all documents in `value`, each with `source` or `sink`. Empty passwords are omitted.
 pub fn plain_passwords(value: &mut Value) -> Vec<(&str, &mut Value)> {
+    let is_plain = |key: &str, value: &Value| is_password(key) && value.as_str().is_some_and(|text| !text.is_empty());
     let mut passwords = Vec::new();
     match value {
         Value::Array(items) => passwords.extend(items.iter_mut().flat_map(plain_passwords)),
         Value::Object(fields) => {
             for (name, field) in fields {
-                let is_server = name == "source" || name == "sink";
-                if is_server && field["password"].as_str().is_some_and(|text| !text.is_empty()) {
-                    passwords.push((name.as_str(), &mut field["password"]));
-                } else {
-                    passwords.extend(plain_passwords(field));
+                match (name.as_str(), field) {
+                    (side @ ("source" | "sink"), Value::Object(keys)) => {
+                        let plain = keys.iter_mut().filter(|(key, value)| is_plain(key, value));
+                        passwords.extend(plain.map(|(_, password)| (side, password)));
+                    }
+                    (_, field) => passwords.extend(plain_passwords(field)),
                 }
             }
         }
@@ -152,6 +178,63 @@ pub fn plain_passwords(value: &mut Value) -> Vec<(&str, &mut Value)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::spec;
+    use crate::job::spec::{source_endpoint, target_endpoint};
+    use crate::job::spec_diff::field_path;
+
+    #[test]
+    fn single_keys_are_read_as_the_spec_writes_them() {
+        let reverse = JobName("back".into());
+        let answers = |document: &Value| {
+            [
+                has_loop_guard(document),
+                has_reverse_job(document, &reverse),
+                ignores_binlog(document),
+                verifies_continuously(document),
+            ]
+        };
+        let mut job = spec("orders");
+        assert_eq!(answers(&to_document(&job)), [false; 4]);
+        job.verify = Some(Default::default());
+        job.source.endpoint.ignores_binlog = true;
+        job.source.standbys = vec![("::1".into(), 3307)];
+        let sink = job.sink.as_mysql_mut().expect("MySQL");
+        sink.has_loop_guard = true;
+        sink.reverse_job = Some(reverse.clone());
+        sink.endpoint.host = "group:new".into();
+        let document = to_document(&job);
+        assert_eq!(answers(&document), [true; 4]);
+        assert_eq!(source_endpoint(&document).as_ref(), Some(&job.source.endpoint));
+        assert_eq!(target_endpoint(&document).as_ref(), Some(job.sink.endpoint()));
+    }
+
+    /// Returns the JSON pointer of each key outside arrays, for the kind of sink that `values` has.
+    fn keys_below(path: &str, key: &'static JobKey, values: &Value) -> Vec<(String, &'static JobKey)> {
+        let Some(table) = key.table(values["kind"].as_str()).filter(|_| values.is_object()) else {
+            return vec![(format!("/{}", path.replace('.', "/")), key)];
+        };
+        let below = |(name, key): (&String, _)| keys_below(&field_path(path, name), key, &values[name]);
+        table.keys.iter().flat_map(below).collect()
+    }
+
+    /// An attribute can give the schema a default or a key that serde does not have.
+    #[test]
+    fn schema_and_serde_agree_on_keys_and_defaults() {
+        let mysql = json!({"host": "h", "user": "u"});
+        let kafka = json!({"kind": "kafka", "brokers": ["k:1"]});
+        for sink in [&mysql, &kafka] {
+            let mut file = json!({"name": "orders", "source": mysql, "sink": sink});
+            add_implied_values(&mut file);
+            let fields = json!(serde_json::from_value::<JobSpec>(file).expect("a job"));
+            let omitted_if_empty = ["/tables", "/exclude", "/filter", "/reschedule/unlimited"];
+            for (pointer, key) in keys_below("", JobKey::root(), &fields) {
+                match fields.pointer(&pointer) {
+                    Some(value) => assert!(key.default.as_ref().is_none_or(|default| default == value), "{pointer}"),
+                    None => assert!(omitted_if_empty.contains(&pointer.as_str()), "{pointer}"),
+                }
+            }
+        }
+    }
 
     #[test]
     fn unknown_keys_survive_the_removal_of_defaults() {
@@ -172,9 +255,12 @@ mod tests {
     fn column_named_password_is_not_a_password() {
         let mut register = json!({"spec": {
             "source": {"password": "hush"},
-            "sink": {"password": {"secret": "target"}},
+            "sink": {"password": {"secret": "target"}, "later_password": "new"},
             "tables": [{"mask": {"password": "null"}, "to": {"columns": {"password": "pw"}}}],
         }});
-        assert_eq!(plain_passwords(&mut register), [("source", &mut json!("hush"))]);
+        assert_eq!(
+            plain_passwords(&mut register),
+            [("sink", &mut json!("new")), ("source", &mut json!("hush"))]
+        );
     }
 }

@@ -27,7 +27,7 @@ pub use setting::Setting;
 pub use spec::{
     AFFINITY_OPERATORS, Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable,
     JobSpec, LinkSpec, MysqlSink, OPERATORS, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget, StartPoint,
-    Task, ThreadLimit, source_endpoint,
+    Task, ThreadLimit, source_endpoint, target_endpoint,
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,

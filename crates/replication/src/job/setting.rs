@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::job::document::remove_defaults;
 use crate::job::spec_diff::display_value;
+use crate::job::update_plan::is_mysql_only;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -24,9 +25,8 @@ impl Setting {
         }
     }
 
-    /// Whether the setting affects how conflicts are detected or resolved.
-    pub fn affects_conflicts(&self) -> bool {
-        matches!(self.path.as_str(), "apply.check" | "sink.on_conflict")
+    pub fn needs_mysql_target(&self) -> bool {
+        is_mysql_only(&self.path)
     }
 
     /// Writes the value into a job's document, preserving the keys that this version does not know.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use serde_json::{Map, Value};
 
-use crate::job::document::with_defaults;
+use crate::job::document::{is_password, with_defaults};
 use crate::job::job_file::inline;
 use crate::job::key::JobKey;
 
@@ -61,7 +61,7 @@ fn compare(path: &str, old: &Value, new: &Value, differences: &mut Vec<FieldDiff
     }
     let text = match (old, new) {
         _ if path == "imported" => "the DTLE job file differs".to_owned(),
-        _ if path.ends_with("password") => format!("{path} differs"),
+        _ if is_password(path) => format!("{path} differs"),
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if path != "source.start" => {
             let tables = [old, new].into_iter().filter_map(Value::as_object);
             for key in tables.flat_map(Map::keys).collect::<BTreeSet<_>>() {

@@ -63,7 +63,7 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.port", TargetAddress).checked(),
     entry("sink.certificate", Restart).checked(),
     entry("sink.meta_schema", Progress).checked(),
-    entry("sink.on_conflict", NextGroup).settable(),
+    entry("sink.on_conflict", NextGroup).settable().mysql_only(),
     entry("sink.existing_table", Restart),
     entry("sink.on_ddl", Restart),
     entry("sink.drop_triggers", Restart).checked(),
@@ -88,7 +88,15 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.partition_columns", RecordColumns).checked(),
     entry("sink.key_columns", RecordColumns).checked(),
     entry("sink.oversized", Restart).checked(),
-    entry("sink.debezium", Restart).checked(),
+    entry("sink.debezium.tombstones", Restart).checked(),
+    entry("sink.debezium.truncates", Restart).checked(),
+    entry("sink.debezium.schema_changes", Restart).checked(),
+    entry("sink.debezium.transactions", Restart).checked(),
+    entry("sink.debezium.heartbeat", Restart).checked(),
+    entry("sink.debezium.query", Restart).checked(),
+    entry("sink.debezium.source_types", Restart).checked(),
+    entry("sink.debezium.headers", Restart).checked(),
+    entry("sink.debezium.lossy_times", Restart).checked(),
     entry("sink.debezium.compat", RecordSchemas).checked(),
     entry("sink.debezium.comments", RecordSchemas).checked(),
     entry("sink.debezium.schemas", RecordKeys).checked(),
@@ -99,10 +107,14 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.debezium.time", RecordKeys).checked(),
     entry("sink.debezium.tinyint1_as_bool", RecordKeys).checked(),
     entry("sink.debezium.null_as_default", RecordKeys).checked(),
-    entry("sink.canal", Restart).checked(),
+    entry("sink.canal.schema_changes", Restart).checked(),
     entry("sink.canal.enum_as", RecordKeys).checked(),
     entry("sink.canal.zero_dates", RecordKeys).checked(),
-    entry("sink.maxwell", Restart).checked(),
+    entry("sink.maxwell.schema_changes", Restart).checked(),
+    entry("sink.maxwell.bootstrap", Restart).checked(),
+    entry("sink.maxwell.query", Restart).checked(),
+    entry("sink.maxwell.position", Restart).checked(),
+    entry("sink.maxwell.primary_key", Restart).checked(),
     entry("sink.maxwell.zero_dates", RecordKeys).checked(),
     // Tuning
     entry("link.compression", Restart),
@@ -111,7 +123,7 @@ const PLAN: &[PlanEntry] = &[
     entry("link.batch_delay", Restart).settable(),
     entry("apply.group_transactions", NextGroup).settable(),
     entry("apply.group_bytes", NextGroup).settable(),
-    entry("apply.check", NextGroup).settable(),
+    entry("apply.check", NextGroup).settable().mysql_only(),
     entry("apply.connections", NextGroup).settable(),
     entry("apply.max_threads_running", NextGroup),
     entry("verify", Immediate),
@@ -129,6 +141,8 @@ struct PlanEntry {
     is_checked: bool,
     /// Whether `peer set` accepts the key.
     is_settable: bool,
+    /// Whether `peer set` refuses the key for a job that does not write to MySQL.
+    is_mysql_only: bool,
 }
 
 const fn entry(path: &'static str, effect: KeyEffect) -> PlanEntry {
@@ -137,6 +151,7 @@ const fn entry(path: &'static str, effect: KeyEffect) -> PlanEntry {
         effect,
         is_checked: false,
         is_settable: false,
+        is_mysql_only: false,
     }
 }
 
@@ -144,6 +159,13 @@ impl PlanEntry {
     const fn checked(self) -> Self {
         Self {
             is_checked: true,
+            ..self
+        }
+    }
+
+    const fn mysql_only(self) -> Self {
+        Self {
+            is_mysql_only: true,
             ..self
         }
     }
@@ -199,6 +221,10 @@ fn entry_for(path: &str) -> &'static PlanEntry {
 /// Returns the keys that `peer set` accepts, such as `link.rate`.
 pub fn settable_keys() -> impl Iterator<Item = &'static str> {
     PLAN.iter().filter(|entry| entry.is_settable).map(|entry| entry.path)
+}
+
+pub(crate) fn is_mysql_only(path: &str) -> bool {
+    entry_for(path).is_mysql_only
 }
 
 /// Returns the impact of changing a key of a running job, for the reference; `None` if the key has no entry in the plan.
@@ -403,12 +429,12 @@ fn tables_text(old: &Value, new: &Value) -> String {
         let missing = table_rules(these).iter().filter(|rule| !table_rules(others).contains(rule));
         missing.map(table_name).collect()
     };
-    let came = missing_in(new, old);
-    let went = missing_in(old, new);
+    let only_in_new = missing_in(new, old);
+    let only_in_old = missing_in(old, new);
     let parts: Vec<String> = [
-        ("added", &came - &went),
-        ("changed", &came & &went),
-        ("removed", &went - &came),
+        ("added", &only_in_new - &only_in_old),
+        ("changed", &only_in_new & &only_in_old),
+        ("removed", &only_in_old - &only_in_new),
     ]
     .into_iter()
     .filter(|(_, names)| !names.is_empty())

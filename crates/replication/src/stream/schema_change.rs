@@ -98,7 +98,7 @@ impl DdlKind {
     }
 
     /// Whether the job can skip this kind of statement and still know which table each row belongs to.
-    pub fn can_be_skipped(self) -> bool {
+    pub(crate) fn can_be_skipped(self) -> bool {
         self != Self::RenameTable
     }
 }

@@ -357,6 +357,9 @@ mod tests {
         let cascades: Vec<_> = changes.iter().cloned().map(Box::new).map(Change::Cascade).collect();
         changes.extend(cascades);
         changes.push(Change::Insert { table, after: row });
+        // A new variant fails to compile here. It needs a case above, and one in the decoder of `peer_schema::encoding`.
+        let (Change::Insert { .. } | Change::Update { .. } | Change::Delete { .. } | Change::Partial { .. } | Change::Cascade(_)) =
+            changes[0];
         changes
     }
 

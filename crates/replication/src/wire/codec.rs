@@ -19,7 +19,7 @@ const MEMORY_MAX: usize = 64 * 1024 * 1024;
 /// bincode 2, standard configuration.
 const CODEC_ID: u8 = 1;
 
-/// Incremented when the layout of a value changes, except when an enum variant is appended.
+/// Never changes, because `Hello` carries it. A change to the layout of a value increments `WIRE_VERSION`.
 const SCHEMA_VERSION: u8 = 1;
 
 pub const PREFIX_BYTES: usize = 2;

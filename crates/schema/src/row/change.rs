@@ -7,6 +7,7 @@ use crate::row::image::PartialRow;
 use crate::row::layout::Row;
 use crate::table::schema::SchemaId;
 
+// The decoder in `encoding` reads these variants by their position.
 #[derive(Clone, Debug, PartialEq, Eq, Encode)]
 pub enum Change {
     Insert {

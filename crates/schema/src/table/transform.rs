@@ -122,7 +122,7 @@ pub enum OnDelete {
 }
 
 impl OnDelete {
-    pub fn is_apply(&self) -> bool {
+    fn is_apply(&self) -> bool {
         *self == Self::Apply
     }
 }

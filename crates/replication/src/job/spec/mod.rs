@@ -22,8 +22,8 @@ use smart_default::SmartDefault;
 
 pub use self::placement::{AFFINITY_OPERATORS, Affinity, ChosenPeer, Constraint, OPERATORS, Preferences, Spread, SpreadTarget};
 use self::scope_keys::ScopeKeys;
-pub use self::servers::source_endpoint;
 use self::servers::{SinkTable, SourceTable, TargetServer};
+pub use self::servers::{source_endpoint, target_endpoint};
 pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};

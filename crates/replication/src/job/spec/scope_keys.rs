@@ -19,7 +19,7 @@ use crate::serialization::default_value::is_default;
 use crate::serialization::text_format::TextFormat;
 use crate::stream::schema_change::DdlKind;
 
-/// Both fields are serialized as these keys, so an empty key is omitted.
+/// Both fields write the key `tables`. At most one of them has blocks, and empty keys are skipped, so the key appears once.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(super) struct ScopeKeys {

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::job::database::{DatabaseSpec, Secret, TlsMode, format_address};
+use crate::job::database::{DatabaseSpec, Secret, TlsMode, format_address, split_address};
 use crate::job::kafka::sink::KafkaSink;
 use crate::job::spec::placement::{Constraint, Preferences};
 use crate::job::spec::{MysqlSink, SinkSpec, SinkTaskSpec, SourceSpec};
@@ -20,10 +20,15 @@ const SERVERS_MAX: usize = 9;
 
 const FINGERPRINT_PREFIX: &str = "sha256:";
 
-/// Returns the first source server of a stored job, without reading the rest of the job.
+/// Returns the first source server of a job's document, without reading the rest of the job.
 pub fn source_endpoint(document: &Value) -> Option<DatabaseSpec> {
     let (endpoint, _) = SourceServers::deserialize(&document["source"]).ok()?.into_servers().ok()?;
     Some(endpoint)
+}
+
+/// Like [`source_endpoint`], for the target; `None` if the target is not MySQL.
+pub fn target_endpoint(document: &Value) -> Option<DatabaseSpec> {
+    TargetServer::deserialize(&document["sink"]).ok().map(DatabaseSpec::from)
 }
 
 choice! {
@@ -388,13 +393,6 @@ fn format_addresses(first: &DatabaseSpec, others: &[(String, u16)]) -> Vec<Strin
 }
 
 fn parse_addresses(addresses: &[String]) -> Result<Vec<(String, u16)>, &'static str> {
-    let parse = |address: &String| {
-        let (host, port) = address.rsplit_once(':')?;
-        Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
-    };
-    addresses
-        .iter()
-        .map(parse)
-        .collect::<Option<_>>()
-        .ok_or("an address is not HOST:PORT")
+    let parsed: Option<_> = addresses.iter().map(|address| split_address(address)).collect();
+    parsed.ok_or("an address is not HOST:PORT")
 }
