@@ -13,6 +13,8 @@ use crate::job::spec::{MysqlSink, SinkSpec, SinkTaskSpec, SourceSpec};
 use crate::serialization::choice::choice;
 use crate::serialization::text_format::TextFormat;
 
+type HostAndPort = (String, u16);
+
 const MYSQL_PORT: u16 = 3306;
 
 /// Maximum servers in `hosts` or `brokers`, which is the member limit of MySQL Group Replication.
@@ -154,7 +156,7 @@ struct SourceServers {
 
 impl SourceServers {
     /// Returns the first server, and the addresses of the others.
-    fn into_servers(self) -> Result<(DatabaseSpec, Vec<(String, u16)>), &'static str> {
+    fn into_servers(self) -> Result<(DatabaseSpec, Vec<HostAndPort>), &'static str> {
         let addresses = match self.hosts {
             Some(hosts) => parse_addresses(&hosts)?,
             None => Vec::from_iter(self.host.map(|host| (host, self.port.unwrap_or(MYSQL_PORT)))),
@@ -387,12 +389,12 @@ fn port_key(database: &DatabaseSpec) -> Option<u16> {
     (database.group().is_none() || database.port != MYSQL_PORT).then_some(database.port)
 }
 
-fn format_addresses(first: &DatabaseSpec, others: &[(String, u16)]) -> Vec<String> {
+fn format_addresses(first: &DatabaseSpec, others: &[HostAndPort]) -> Vec<String> {
     let others = others.iter().map(|(host, port)| format_address(host, *port));
     once(format_address(&first.host, first.port)).chain(others).collect()
 }
 
-fn parse_addresses(addresses: &[String]) -> Result<Vec<(String, u16)>, &'static str> {
+fn parse_addresses(addresses: &[String]) -> Result<Vec<HostAndPort>, &'static str> {
     let parsed: Option<_> = addresses.iter().map(|address| split_address(address)).collect();
     parsed.ok_or("an address is not HOST:PORT")
 }
