@@ -26,7 +26,7 @@ pub const FILE_NAME: &str = "peer.redb";
 
 /// The only storage format version that this program reads and writes. Increment it when the meaning of a table changes.
 const FORMAT: u64 = 1;
-const FORMAT_KEY: &str = "format_version";
+const FORMAT_KEY: &str = "store_version";
 
 /// Size of redb's page cache. Thousands of job records take only a few MiB, whereas redb's default is 1 GiB.
 const CACHE_BYTES: usize = 16 << 20;

@@ -5,7 +5,7 @@
 use peer_replication::ids::{ClusterId, Generation, NodeId};
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
-/// Numeric values: `format_version`, `generation`, and `draining` (0 or 1).
+/// Numeric values: `store_version`, `generation`, and `draining` (0 or 1).
 pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");
 
 /// Text values: `node_id`, `cluster_id`, `known_peers` (space-separated addresses), and the JSON documents `tokens` and

@@ -600,6 +600,27 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
 }
 
 #[test]
+fn suggested_fix_asks_for_nothing_new() {
+    for (table, line, fix) in [
+        ("[source]", "start = 'snapshots'", "did you mean `snapshot`?"),
+        ("[source]", "start = 'beginning'", "start = \"snapshot\""),
+        ("[source]", "start = { file = 'b.1' }", "start = \"snapshot\""),
+        ("[sink]", "on_ddl = { drop-table = 'paus' }", "did you mean `pause`?"),
+        ("[sink]", "meta_schema = 1", "meta_schema = \"peer_meta\""),
+        ("name = \"orders\"", "filter.skip = ['deletes']", "skip = [\"dml.delete\"]"),
+    ] {
+        let faults = parse_job(&SMALL.replace(table, &format!("{table}\n{line}"))).expect_err(line);
+        assert_eq!(faults.0.iter().map(|fault| fault.fix.to_string()).collect::<Vec<_>>(), [fix]);
+    }
+}
+
+#[test]
+fn incomplete_start_position_names_the_missing_key() {
+    let found = faults(&SMALL.replace("[source]", "[source]\nstart = { file = 'b.1' }"));
+    assert!(found[0].ends_with("| `file` without `position`"), "{found:?}");
+}
+
+#[test]
 fn stored_job_is_its_job_file() {
     let spec = parse_job(&format!("{SMALL}[link]\nrate = '3000 kB/s'\ncompression = 'lz4'")).expect("is valid");
     let expected = serde_json::json!({

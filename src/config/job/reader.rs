@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use itertools::Itertools;
+use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::job::job_file::inline;
 use peer_replication::job::{JobKey, KeyTable, KeyType};
 use serde_json::{Value, json};
@@ -32,13 +33,17 @@ pub(super) fn read_value(node: &Node<'_>, key: &JobKey, path: &str, fix: &str, f
 }
 
 /// Returns a valid value of a key, to show in a fault; `None` if the schema has none.
+///
+/// Users paste this value, so it is the default where that is meaningful. An example, such as `start = "now"`, may do something
+/// that they did not ask for.
 pub(super) fn sample_value(key: &JobKey) -> Option<Value> {
+    let default = key.default.clone().filter(|default| *default != "");
     match key.types.first()? {
-        KeyType::Integer(_) => key.default.clone().or(key.example.clone()),
-        _ if key.example.is_some() => key.example.clone(),
-        KeyType::Keyword(keywords) => Some(json!(keywords[0])),
+        KeyType::Integer(_) | KeyType::Text { .. } => default.or(key.example.clone()),
+        KeyType::Keyword(keywords) => default.or(key.example.clone()).or(Some(json!(keywords[0]))),
+        KeyType::Array { .. } => Some(json!([key.example.as_ref()?.get(0)?])),
         KeyType::Boolean => Some(json!(true)),
-        _ => None,
+        KeyType::Quantity(_) | KeyType::Map(_) | KeyType::Table(_) => key.example.clone(),
     }
 }
 
@@ -82,9 +87,7 @@ impl Reader<'_> {
                     None
                 }
                 (KeyType::Text { .. }, DeValue::String(text)) => self.text(text, at, key).map(Value::from),
-                (KeyType::Keyword(keywords), DeValue::String(text)) => self
-                    .text(text, at, key)
-                    .and_then(|word| self.accept(keywords.contains(&word).then_some(word), text.escape_debug(), at, key)),
+                (KeyType::Keyword(keywords), DeValue::String(text)) => self.keyword(text, keywords, at, key),
                 _ => continue,
             };
             return scalar.map_or(EntryValue::Invalid, EntryValue::Scalar);
@@ -117,6 +120,20 @@ impl Reader<'_> {
             Some(format) => formats::check(format, &text, self.fix, self.faults),
             None => Some(text.value),
         }
+    }
+
+    fn keyword(&mut self, text: &str, keywords: &[String], at: usize, key: &JobKey) -> Option<Value> {
+        let word = self.text(text, at, key)?;
+        if keywords.contains(&word) {
+            return Some(word.into());
+        }
+        let fix = match nearest(&word, keywords.iter().map(String::as_str)) {
+            Some(keyword) => format!("did you mean `{keyword}`?"),
+            None => self.fix.to_owned(),
+        };
+        self.faults
+            .value_at(self.path, at, &format!("`{}`", word.escape_debug()), &expected(key), &fix);
+        None
     }
 
     fn array(&mut self, items: &DeArray<'_>, key: &JobKey, is_unique: bool) -> EntryValue {
@@ -203,8 +220,19 @@ impl Reader<'_> {
         if keys.choices.iter().any(|choice| choice.iter().eq(present.iter().copied())) {
             return present.iter().all(|name| entries[*name].is_valid());
         }
-        let expected = format!("exactly one of {}", list_choices(keys));
-        self.report(at.unwrap_or_default(), &format!("{} of these keys", present.len()), &expected);
+        let is_begun = |choice: &&Vec<String>| !present.is_empty() && present.iter().all(|name| choice.contains(name));
+        let found = match keys.choices.iter().find(is_begun) {
+            Some(choice) => {
+                let mut missing = choice.iter().filter(|name| !entries.contains_key(*name));
+                format!("`{}` without `{}`", present.iter().join("`, `"), missing.join("`, `"))
+            }
+            None => format!("{} of these keys", present.len()),
+        };
+        self.report(
+            at.unwrap_or_default(),
+            &found,
+            &format!("exactly one of {}", list_choices(keys)),
+        );
         false
     }
 
@@ -263,6 +291,7 @@ fn expected(key: &JobKey) -> String {
         },
         KeyType::Quantity(quantity) => quantity.expected(),
         KeyType::Text { .. } => "a string".to_owned(),
+        KeyType::Keyword(keywords) if keywords.len() == 1 => format!("\"{}\"", keywords[0]),
         KeyType::Keyword(keywords) => format!("one of {}", keywords.join(", ")),
         KeyType::Array { item, .. } if item.table(None).is_some() => "an array of tables".to_owned(),
         KeyType::Array { .. } => "an array of strings".to_owned(),

@@ -15,7 +15,7 @@ const FILES: [(&str, &str); 12] = [
     ("3.7.1/default", ""),
     (
         "3.7.1/extras",
-        "transactions=true heartbeat_ms=1000 truncates=true query=true comments=true tombstones=false",
+        "transactions=true heartbeat='1s' truncates=true query=true comments=true tombstones=false",
     ),
     (
         "3.7.1/modes-string",
