@@ -293,8 +293,11 @@ fn p13_command_line_login_cannot_travel_between_peers() {
         allows_cleartext: true,
     };
     assert!(serde_json::to_string(&Secret::CommandLine(Box::new(login))).is_err());
-    let forged = serde_json::from_str::<Secret>(r#"{ "command_line": {} }"#).unwrap_err();
-    assert!(forged.to_string().contains("unknown variant"), "{forged}");
+    for variant in ["command_line", "CommandLine"] {
+        let forged = format!(r#"{{ "{variant}": {{ "password": "", "socket": "/run/a", "allows_cleartext": true }} }}"#);
+        let error = serde_json::from_str::<Secret>(&forged).unwrap_err();
+        assert!(error.to_string().contains("did not match any variant"), "{error}");
+    }
 }
 
 fn new_ca() -> CertifiedIssuer<'static, KeyPair> {
