@@ -2,6 +2,7 @@
 
 mod audit;
 mod caller;
+mod eviction;
 #[cfg(test)]
 mod hostile_member_tests;
 pub(crate) mod provenance;

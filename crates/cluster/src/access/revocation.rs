@@ -4,9 +4,7 @@
 //! observed-remove set: lifting a revocation does not undo a concurrent revocation made elsewhere. A revocation stays lifted only
 //! as long as none of the keys that introduced the lifting is revoked.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use itertools::Itertools;
 use peer_replication::ids::NodeId;
@@ -14,6 +12,7 @@ use peer_replication::text::Label;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
 
+use crate::access::eviction::eviction_order;
 use crate::access::provenance::{Introducer, Provenance};
 use crate::access::valid_entries;
 
@@ -249,28 +248,16 @@ impl RevocationList {
         entry.is_undone && self.taints(&entry.undone_via)
     }
 
-    /// Shrinks an overfull list at the expense of whoever filled it. An entry's weight is the number of evictable entries that
-    /// each of its introducers has introduced, summed. A flood thus outweighs the entries of an honest peer, even if that peer
-    /// relayed the flood.
+    /// Shrinks an overfull list at the expense of whoever filled it. Among entries with the same introducers, lifted entries are
+    /// evicted first, and then the newest.
     fn evict(&mut self) {
+        let excess = self.0.len().saturating_sub(REVOCATIONS_MAX);
         let recent = self.0.iter().sorted_by_key(|(_, entry)| entry.arrival).skip(PERMANENT_MAX);
-        // Counters are shared, so that weighing an entry needs no look-up.
-        let mut counts: BTreeMap<&Introducer, Rc<Cell<usize>>> = BTreeMap::new();
-        let mut candidates = Vec::new();
-        for (id, entry) in recent.filter(|(_, entry)| !entry.via.is_local()) {
-            let introducers = entry.via.introducers().iter().sorted().dedup();
-            let counters = introducers.map(|key| Rc::clone(counts.entry(key).or_default())).collect_vec();
-            counters.iter().for_each(|count| count.set(count.get() + 1));
-            candidates.push((id.clone(), entry.is_undone, counters));
-        }
-        while self.0.len() > REVOCATIONS_MAX {
-            let weights = candidates
-                .iter()
-                .map(|(_, is_undone, counters)| (counters.iter().map(|count| count.get()).sum::<usize>(), *is_undone));
-            // Of equal weights, this selects the last, which is the newest entry.
-            let Some(heaviest) = weights.position_max() else { return };
-            let (id, _, counters) = candidates.remove(heaviest);
-            counters.iter().for_each(|count| count.set(count.get() - 1));
+        let candidates = recent
+            .filter(|(_, entry)| !entry.via.is_local())
+            .sorted_by_key(|(_, entry)| (entry.is_undone, entry.arrival))
+            .map(|(id, entry)| (id, &entry.via));
+        for id in eviction_order(candidates).take(excess).cloned().collect_vec() {
             self.0.remove(&id);
         }
     }
@@ -298,6 +285,12 @@ mod tests {
         let mut list = RevocationList::default();
         list.revoke(id, label("bj-1"), &[NodeId("n1".into())], &Provenance::default());
         list
+    }
+
+    fn flood(prefix: &str, count: usize, via: &[&str]) -> RevocationList {
+        let entry = json!({ "is_undone": false, "name": "x", "nodes": [], "via": via });
+        let list: BTreeMap<_, _> = (0..count).map(|number| (format!("{prefix}{number}"), &entry)).collect();
+        serde_json::from_value(json!(list)).expect("a list")
     }
 
     fn merged(one: &RevocationList, other: &RevocationList) -> RevocationList {
@@ -387,11 +380,6 @@ mod tests {
 
     #[test]
     fn flood_in_the_name_of_honest_peers_does_not_displace_their_revocation() {
-        let flood = |prefix: &str, count: usize, via: &[&str]| {
-            let entry = json!({ "is_undone": false, "name": "x", "nodes": [], "via": via });
-            let list: BTreeMap<_, _> = (0..count).map(|number| (format!("{prefix}{number}"), &entry)).collect();
-            serde_json::from_value::<RevocationList>(json!(list)).expect("a list")
-        };
         let mut list = RevocationList::default();
         list.merge(flood("first", PERMANENT_MAX, &["a", "b"]), &key("stolen"));
         list.merge(flood("second", PERMANENT_MAX, &[]), &key("stolen"));
@@ -399,6 +387,18 @@ mod tests {
         honest.revoke("id", label("bj-1"), &[], &key("a"));
         list.merge(honest, &key("b"));
         list.merge(flood("third", 400, &["a", "b"]), &key("stolen"));
+        assert!(list.has_name("bj-1"));
+        assert_eq!(list.0.len(), REVOCATIONS_MAX);
+    }
+
+    #[test]
+    fn floods_from_two_keys_do_not_displace_a_relayed_revocation() {
+        let mut list = RevocationList::default();
+        list.merge(flood("first", 400, &["a"]), &key("stolen-1"));
+        let mut relay = RevocationList::default();
+        relay.merge(flood("second", 400, &[]), &key("stolen-2"));
+        relay.merge(revoked("id"), &key("a"));
+        list.merge(relay, &key("b"));
         assert!(list.has_name("bj-1"));
         assert_eq!(list.0.len(), REVOCATIONS_MAX);
     }
