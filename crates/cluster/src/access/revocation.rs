@@ -62,6 +62,16 @@ impl TryFrom<BTreeSet<Label>> for RevokedNodes {
 }
 
 impl Revocation {
+    /// Returns an id that ends with a digest of the name and the nodes: `proposed` itself if it does, or else one derived from it.
+    /// A member therefore cannot reuse the id of another revocation, and all peers store an entry under the same id.
+    fn canonical_id(&self, proposed: &str) -> Label {
+        let subject = short_digest(&serde_json::to_vec(&(&self.name, &self.nodes)).expect("labels serialize"));
+        match Label::parse(proposed) {
+            Some(id) if proposed.ends_with(&subject) => id,
+            _ => Label::parse(&(short_digest(proposed.as_bytes()) + &subject)).expect("64 hexadecimal digits are a label"),
+        }
+    }
+
     fn names_any(&self, provenance: &Provenance) -> bool {
         provenance.introducers().iter().any(|introducer| match introducer {
             Introducer::Key(name) => self.name == *name,
@@ -83,7 +93,7 @@ impl RevocationList {
             undone_via: Provenance::default(),
             is_reinstated: false,
         };
-        self.insert(derived_id(random), revocation);
+        self.insert(revocation.canonical_id(random), revocation);
         self.evict();
         self.reinstate(&BTreeSet::new());
     }
@@ -102,15 +112,8 @@ impl RevocationList {
         let mut lifted = Vec::new();
         let mut enforced = BTreeSet::new();
         let oldest_first = theirs.0.into_iter().sorted_by_key(|(_, revocation)| revocation.arrival);
-        for (mut id, mut revocation) in oldest_first.take(2 * REVOCATIONS_MAX) {
-            // An entry never changes its subject. Otherwise, a member could replace a revocation by reusing its id.
-            while self
-                .0
-                .get(&id)
-                .is_some_and(|known| known.name != revocation.name || known.nodes != revocation.nodes)
-            {
-                id = derived_id(id.as_str());
-            }
+        for (id, mut revocation) in oldest_first.take(2 * REVOCATIONS_MAX) {
+            let id = revocation.canonical_id(id.as_str());
             if revocation.is_undone {
                 // A peer cannot vouch for the lifting of its own revocation.
                 let via = revocation.undone_via.followed_by(sender);
@@ -248,8 +251,8 @@ impl RevocationList {
         entry.is_undone && self.taints(&entry.undone_via)
     }
 
-    /// Shrinks an overfull list at the expense of whoever filled it. Among entries with the same introducers, lifted entries are
-    /// evicted first, and then the newest.
+    /// Shrinks an overfull list at the expense of the most frequent introducers. Among entries with the same introducers, lifted
+    /// entries are evicted first, and then the newest.
     fn evict(&mut self) {
         let excess = self.0.len().saturating_sub(REVOCATIONS_MAX);
         let recent = self.0.iter().sorted_by_key(|(_, entry)| entry.arrival).skip(PERMANENT_MAX);
@@ -263,8 +266,9 @@ impl RevocationList {
     }
 }
 
-fn derived_id(text: &str) -> Label {
-    Label::parse(&hex256(text.as_bytes())[..32]).expect("hexadecimal digits are a label")
+/// Returns 32 hexadecimal digits, which is half the maximum length of a label.
+fn short_digest(bytes: &[u8]) -> String {
+    hex256(bytes)[..32].to_owned()
 }
 
 #[cfg(test)]
@@ -401,6 +405,24 @@ mod tests {
         list.merge(relay, &key("b"));
         assert!(list.has_name("bj-1"));
         assert_eq!(list.0.len(), REVOCATIONS_MAX);
+    }
+
+    #[test]
+    fn entry_planted_under_the_id_of_another_neither_replaces_nor_multiplies_it() {
+        let mut one = revoked("id");
+        let mut planted = one.clone();
+        for entry in planted.0.values_mut() {
+            entry.name = label("junk");
+        }
+        let mut other = RevocationList::default();
+        other.merge(planted, &key("stolen"));
+        for _ in 0..3 {
+            other.merge(one.clone(), &key("one"));
+            one.merge(other.clone(), &key("other"));
+        }
+        assert_eq!(one.0.len(), 2);
+        assert_eq!(one.root_hash(), other.root_hash());
+        assert!(other.has_name("bj-1"));
     }
 
     #[test]
