@@ -129,9 +129,14 @@ fn p1_soft_deletes_survive_kills_a_resync_and_a_dropped_partition() {
         ),
     };
     let writer = Writer::start(cluster.source, &cluster.schema.base, Duration::from_millis(5), write);
+    // Transactions that revive a row are applied one at a time, and a resync waits while the job lags. On a busy machine, an
+    // unlimited writer would outrun the job and suspend the resync forever.
+    let statements_per_step = 1000;
     for _ in 0..2 {
+        writer.pause_after(statements_per_step);
         cluster.cli(&["resync", &cluster.job.name, "--yes"]);
         await_settled(&cluster);
+        writer.pause_after(statements_per_step);
         cluster.peers.restart_all();
     }
     assert_equal(&cluster);
