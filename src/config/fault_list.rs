@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 use tokio_util::sync::CancellationToken;
 use toml::de::DeValue;
+
+use crate::config::suggestion::suggest_key;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codes {
@@ -44,6 +45,8 @@ pub(crate) struct FaultList {
     codes: Codes,
     faults: Vec<(usize, Fault)>,
     damaged_lines: BTreeSet<usize>,
+    /// The full keys that were suggested for unknown keys. They are not also reported as missing.
+    suggested_keys: Vec<String>,
     /// For each line of a generated text, the line of the file that the user wrote; 0 if it is unknown.
     origins: Vec<usize>,
     /// The total cost of the patterns that were read so far.
@@ -64,6 +67,7 @@ impl FaultList {
             codes,
             faults: Vec::new(),
             damaged_lines: BTreeSet::new(),
+            suggested_keys: Vec::new(),
             origins: Vec::new(),
             pattern_cost: 0,
             cancel: CancellationToken::new(),
@@ -108,8 +112,12 @@ impl FaultList {
 
     pub(crate) fn unknown(&mut self, key: &str, at: usize, known: &[&str]) {
         let last = key.rsplit('.').next().unwrap_or(key);
-        let fix = match nearest(last, known.iter().copied()) {
-            Some(word) => format!("did you mean `{word}`?"),
+        let fix = match suggest_key(last, known) {
+            Some(word) => {
+                let table = key.strip_suffix(last).unwrap_or_default();
+                self.suggested_keys.push(format!("{table}{word}"));
+                format!("did you mean `{word}`?")
+            }
             None => "remove this key".to_owned(),
         };
         let expected = format!("one of {}", known.join(", "));
@@ -152,8 +160,12 @@ impl FaultList {
             Some(place) => format!("`{key}` in the table at {place}"),
             None => format!("`{key}`"),
         };
+        let is_suggested = self
+            .suggested_keys
+            .iter()
+            .any(|suggested| key == suggested || key.starts_with(&format!("{suggested}.")));
         // Do not report missing keys after a syntax error, which can make any key appear to be missing.
-        if self.damaged_lines.is_empty() {
+        if self.damaged_lines.is_empty() && !is_suggested {
             self.add(
                 at.unwrap_or(self.text.len()),
                 Fault::new(self.codes.missing, object, "nothing", expected, fix),

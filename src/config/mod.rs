@@ -9,3 +9,4 @@ pub mod flags;
 pub mod job;
 pub(crate) mod link_limits;
 pub(crate) mod receivers;
+mod suggestion;

@@ -19,7 +19,7 @@ pub(super) fn skipped_kinds(file: &Entry, faults: &mut FaultList) -> Vec<DdlKind
                 "a single policy for {}, but the sink's `on_ddl` already sets a different policy",
                 kind.as_str()
             );
-            faults.invalid_text(&text, &expected, "skip = [\"dml.delete\"]");
+            faults.invalid_text(&text, &expected, "remove this value");
         }
         kinds.push(kind);
     }

@@ -65,7 +65,7 @@ fn check_tls(server: &Entry, faults: &mut FaultList) {
             "the CA certificates that verify the server",
             CA_FIX,
         ),
-        (None, Some(ca)) => faults.value(
+        (None, Some(ca)) if ca.is_valid() && server.get("tls").is_none_or(Entry::is_valid) => faults.value(
             &ca.place(),
             "`ca` with a `tls` mode that does not verify certificates",
             "tls = verify-ca or verify-identity",

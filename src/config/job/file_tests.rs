@@ -603,14 +603,64 @@ topics = { create = false, partitions = 3, replication = 2, config = { "cleanup.
 fn suggested_fix_asks_for_nothing_new() {
     for (table, line, fix) in [
         ("[source]", "start = 'snapshots'", "did you mean `snapshot`?"),
-        ("[source]", "start = 'beginning'", "start = \"snapshot\""),
+        ("[source]", "start = 'beginning'", "use one of the expected values"),
         ("[source]", "start = { file = 'b.1' }", "start = \"snapshot\""),
         ("[sink]", "on_ddl = { drop-table = 'paus' }", "did you mean `pause`?"),
         ("[sink]", "meta_schema = 1", "meta_schema = \"peer_meta\""),
-        ("name = \"orders\"", "filter.skip = ['deletes']", "skip = [\"dml.delete\"]"),
+        (
+            "name = \"orders\"",
+            "filter.skip = ['truncate']",
+            "did you mean `ddl.truncate`?",
+        ),
+        ("name = \"orders\"", "filter.skip = ['ddl']", "use one of the expected values"),
+        (
+            "name = \"orders\"",
+            "filter.skip = 'dml.insert'",
+            "enclose the value in square brackets",
+        ),
+        ("name = \"orders\"", "filter.skip = true", "skip = []"),
+        ("name = \"orders\"", "filter.skip = ['ddl.rename-table']", "remove this value"),
+        (
+            "[sink]",
+            "on_ddl = 'skip'",
+            "list the kinds to skip, as in on_ddl = { drop-table = \"skip\" }",
+        ),
+        ("[sink]", "on_ddl = { rename-table = 'skip' }", "rename-table = \"pause\""),
+        (
+            "[sink]",
+            "constraint = [{ attribute = '${node.class}', operator = '<>', value = 'a' }]",
+            "did you mean `!=`?",
+        ),
     ] {
         let faults = parse_job(&SMALL.replace(table, &format!("{table}\n{line}"))).expect_err(line);
         assert_eq!(faults.0.iter().map(|fault| fault.fix.to_string()).collect::<Vec<_>>(), [fix]);
+    }
+}
+
+#[test]
+fn unknown_key_is_one_fault_that_suggests_the_right_key() {
+    for (right, wrong, key) in [
+        ("[sink]", "[target]", "sink"),
+        ("[source]", "[soruce]", "source"),
+        ("host =", "hostname =", "host"),
+        ("user =", "User-Name =", "user"),
+        ("schema =", "database =", "schema"),
+    ] {
+        let faults = parse_job(&SMALL.replacen(right, wrong, 1)).expect_err(wrong);
+        assert_eq!(faults.0.len(), 1, "{faults}");
+        assert_eq!(faults.0[0].fix.to_string(), format!("did you mean `{key}`?"));
+    }
+}
+
+#[test]
+fn value_of_the_wrong_type_is_one_fault() {
+    for text in [
+        SMALL.replace("[sink]", "[sink]\nca = 1"),
+        SMALL.replace("[sink]", "[sink]\nca = '-----BEGIN CERTIFICATE-----'\ntls = true"),
+        format!("{SMALL}[reschedule]\ninterval = true"),
+    ] {
+        let found = faults(&text);
+        assert!(found.len() == 1 && found[0].starts_with("PEER1103"), "{found:?}");
     }
 }
 

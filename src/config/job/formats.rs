@@ -37,7 +37,9 @@ pub(super) fn check(format: TextFormat, text: &Located<String>, fix: &str, fault
     };
     let fix = match format {
         TextFormat::CaCertificates => CA_FIX,
-        TextFormat::RenameAction | TextFormat::SkippedKind => "on_ddl = { drop-table = \"skip\" }",
+        TextFormat::SkippedKind => "remove this value",
+        TextFormat::RenameAction if text.key.ends_with(".rename-table") => "rename-table = \"pause\"",
+        TextFormat::RenameAction => "list the kinds to skip, as in on_ddl = { drop-table = \"skip\" }",
         _ => fix,
     };
     faults.value(text, &mismatch.found, &mismatch.expected, fix);
@@ -124,7 +126,7 @@ fn normalize(format: TextFormat, text: &str) -> Result<String, Mismatch> {
 fn skipped_rename() -> Mismatch {
     Mismatch {
         found: "`skip` for a schema change that moves rows to another table".to_owned(),
-        expected: "apply or pause; to skip schema changes, list each kind separately (rename-table cannot be skipped)".to_owned(),
+        expected: "`skip` only for individual kinds of schema change (rename-table cannot be skipped)".to_owned(),
     }
 }
 

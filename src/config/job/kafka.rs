@@ -20,6 +20,7 @@ fn check_login(sink: &Entry, faults: &mut FaultList) {
         faults.missing("sink.user", sink.at(), "a string", "user = \"peer\"");
     }
     if let Some(ca) = sink.get("ca")
+        && ca.is_valid()
         && sink.text("tls").is_some_and(|mode| mode.value != "verify-identity")
     {
         faults.value(

@@ -64,7 +64,7 @@ fn check_reschedule(reschedule: &Entry, faults: &mut FaultList) {
             "the number of times that the task may be rescheduled",
             "attempts = 1",
         ),
-        (None, Some(interval)) => faults.value(
+        (None, Some(interval)) if interval.is_valid() => faults.value(
             &interval.place(),
             "`interval` without `attempts`",
             "both, or neither",

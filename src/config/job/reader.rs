@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use itertools::Itertools;
-use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::job::job_file::inline;
 use peer_replication::job::{JobKey, KeyTable, KeyType};
+use peer_replication::serialization::TextFormat;
 use serde_json::{Value, json};
 use toml::de::{DeArray, DeTable, DeValue};
 
 use crate::config::fault_list::{FaultList, Located, Node};
 use crate::config::job::entry::{Entry, EntryOffsets, EntryValue};
 use crate::config::job::formats;
+use crate::config::suggestion::suggest_keyword;
 
 pub(super) fn read_file(file: &DeTable<'_>, faults: &mut FaultList) -> Entry {
     let keys = JobKey::root().table(None).expect("a job file is a table");
@@ -41,6 +42,7 @@ pub(super) fn sample_value(key: &JobKey) -> Option<Value> {
     match key.types.first()? {
         KeyType::Integer(_) | KeyType::Text { .. } => default.or(key.example.clone()),
         KeyType::Keyword(keywords) => default.or(key.example.clone()).or(Some(json!(keywords[0]))),
+        KeyType::Array { .. } if matches!(key.format, Some(TextFormat::SkippedKind)) => Some(json!([])),
         KeyType::Array { .. } => Some(json!([key.example.as_ref()?.get(0)?])),
         KeyType::Boolean => Some(json!(true)),
         KeyType::Quantity(_) | KeyType::Map(_) | KeyType::Table(_) => key.example.clone(),
@@ -92,7 +94,13 @@ impl Reader<'_> {
             };
             return scalar.map_or(EntryValue::Invalid, EntryValue::Scalar);
         }
-        self.faults.wrong_type(self.path, node, &expected(key), self.fix);
+        let lacks_brackets = node.get_ref().is_str() && key.item().is_some_and(|item| item.table(None).is_none());
+        let fix = if lacks_brackets {
+            "enclose the value in square brackets"
+        } else {
+            self.fix
+        };
+        self.faults.wrong_type(self.path, node, &expected(key), fix);
         EntryValue::Invalid
     }
 
@@ -127,9 +135,10 @@ impl Reader<'_> {
         if keywords.contains(&word) {
             return Some(word.into());
         }
-        let fix = match nearest(&word, keywords.iter().map(String::as_str)) {
+        let fix = match suggest_keyword(&word, &keywords.iter().map(String::as_str).collect_vec()) {
             Some(keyword) => format!("did you mean `{keyword}`?"),
-            None => self.fix.to_owned(),
+            // The default may be the opposite of what was meant.
+            None => "use one of the expected values".to_owned(),
         };
         self.faults
             .value_at(self.path, at, &format!("`{}`", word.escape_debug()), &expected(key), &fix);
@@ -145,7 +154,8 @@ impl Reader<'_> {
                 && let Some(text) = entry.as_text()
                 && entries.iter().any(|earlier| earlier.scalar() == entry.scalar())
             {
-                self.faults.invalid_escaped(&text, "each value listed once", self.fix);
+                self.faults
+                    .invalid_escaped(&text, "each value listed once", "remove this duplicate");
             }
             entries.push(entry);
         }

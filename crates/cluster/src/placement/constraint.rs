@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
+use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::job::{AFFINITY_OPERATORS, Constraint, OPERATORS};
 use peer_replication::scope::pattern_cost;
@@ -190,9 +191,24 @@ fn compile_test(operator: &str, right: &Side) -> Result<Test, Refusal> {
         },
         _ => {
             let expected = format!("one of {}", OPERATORS.join(", "));
-            return Err(refusal(format!("operator `{operator}`"), expected, "operator = \"=\""));
+            return Err(refusal(format!("operator `{operator}`"), expected, &operator_fix(operator)));
         }
     })
+}
+
+fn operator_fix(unknown: &str) -> String {
+    let meant = match unknown {
+        "<>" | "!==" => Some("!="),
+        "=<" => Some("<="),
+        "=>" => Some(">="),
+        "~" | "=~" => Some("regexp"),
+        // A symbol that differs by one character may mean the opposite.
+        _ => nearest(unknown, OPERATORS).filter(|operator| operator.starts_with(char::is_alphabetic)),
+    };
+    match meant {
+        Some(operator) => format!("did you mean `{operator}`?"),
+        None => "use one of the expected operators".to_owned(),
+    }
 }
 
 fn versions(dialect: Dialect, right: &Side) -> Result<Test, Refusal> {
