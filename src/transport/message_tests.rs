@@ -139,7 +139,7 @@ golden! {
     tables_planned_has_golden_bytes: Response::TablesPlanned(Json::new(TablesPlan::default())) => with_json("010107", r#"{"tables":null,"faults":[],"own":[]}"#, "");
     inspect_target_has_golden_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010108016a";
     target_seen_has_golden_bytes: Response::TargetSeen(Json::new(TargetInspection::default())) => with_json("010109", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
-    check_has_golden_bytes: Request::Check(Json::new(CheckRequest::new(CheckPart::Reach, &spec()))) => with_json("010107", &format!(r#"{{"part":"reach","spec":{},"source":null,"is_known":false,"writers":[],"rings":[],"guarded":[],"replica":null,"other_jobs":{{"on_server":0,"of_account":0}},"own":[]}}"#, spec_json()), "");
+    check_has_golden_bytes: Request::Check(Json::new(CheckRequest::new(CheckPart::Reach, &spec()))) => with_json("010107", &format!(r#"{{"part":"reach","spec":{},"source":null,"is_known":false,"on_missing_tables":"warn","writers":[],"rings":[],"guarded":[],"replica":null,"other_jobs":{{"on_server":0,"of_account":0}},"own":[]}}"#, spec_json()), "");
     checked_has_golden_bytes: Response::Checked(Json::new(CheckReport::default())) => with_json("010108", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"certificate":null,"clock":null,"writers":[]}"#, "");
     share_access_has_golden_bytes: Request::ShareAccess { tokens: Json::new(TokenTable::default()), seen: Json::new(AuditSeen::new()) } => "01010b027b7d027b7d";
     access_shared_has_golden_bytes: Response::AccessShared { tokens: Json::new(TokenTable::default()), records: Json::new(Vec::new()) } => "01010c027b7d025b5d";

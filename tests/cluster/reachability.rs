@@ -40,7 +40,7 @@ fn job_waits_for_a_peer_that_can_reach_its_target() {
     let named = format!("user = \"{}\"\npassword = {{ secret = \"reach\" }}\n", accounts::TARGET);
     let endpoint = format!("127.0.0.1:{}", servers().target.port);
     let file = cluster.rewritten_file(|text| accounts::with_login(text, accounts::TARGET, &named));
-    cluster.cli(&["submit", &file]);
+    cluster.cli(&["submit", &file, "--allow-missing"]);
 
     let peers = &mut cluster.peers;
     let told = status_when(peers.any(), "it says why it runs nowhere", |status| {

@@ -234,7 +234,7 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
         );
         let file = crate::support::guard::folder().join(format!("from{from}.toml"));
         std::fs::write(&file, cluster.expand(&text)).unwrap();
-        cluster.cli(&["submit", file.to_str().unwrap()]);
+        cluster.cli(&["submit", file.to_str().unwrap(), "--allow-missing"]);
         cluster.await_job_state(&format!("from{from}"), "streaming");
     }
     let limit = std::time::Duration::from_secs(60);

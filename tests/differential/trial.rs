@@ -269,7 +269,7 @@ impl Trial<'_> {
         }
         match event {
             Event::Submit if !self.is_submitted => {
-                self.command(&["submit", &self.job_file()])?;
+                self.command(&["submit", &self.job_file(), "--allow-missing"])?;
                 self.is_submitted = true;
             }
             _ if !self.is_submitted => {}

@@ -2,9 +2,8 @@
 //! where the target does not fit it.
 
 use crate::support;
+use crate::support::listener::{send_request, send_to_shell};
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -140,30 +139,6 @@ fn constraint_update_moves_only_the_affected_task() {
     }
     cluster.runtime.block_on(traffic.end());
     cluster.await_caught_up(&["t"]);
-}
-
-/// Sends `input` to a listener and reads until it closes.
-fn send_request(address: &str, input: &str) -> String {
-    let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
-    exchange(BufReader::new(stream), input)
-}
-
-/// The same with the shell, whose greeting has a word that must be said first.
-fn send_to_shell(address: &str, input: &str) -> String {
-    let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
-    let (mut stream, mut greeting) = (BufReader::new(stream), String::new());
-    stream.read_line(&mut greeting).unwrap();
-    let word = greeting.split("`hello ").nth(1).and_then(|rest| rest.split('`').next());
-    exchange(stream, &format!("hello {}\n{input}", word.expect("a word")))
-}
-
-fn exchange(mut stream: BufReader<TcpStream>, input: &str) -> String {
-    stream.get_mut().write_all(input.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod command;
 mod definition_cases;
 mod dry_run;
 mod fixture;
+mod missing_names;
 mod sessions;
 mod source_cases;
 mod target_cases;

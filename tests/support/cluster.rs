@@ -230,9 +230,9 @@ impl TestCluster {
         file
     }
 
-    /// Submits through any peer.
+    /// Submits through any peer. The test may create the tables later.
     pub fn submit(&self) -> Value {
-        self.cli(&["submit", &self.file()])
+        self.cli(&["submit", &self.file(), "--allow-missing"])
     }
 
     /// The same without the check, for what the tasks shall refuse.
@@ -242,7 +242,7 @@ impl TestCluster {
 
     /// The same with only some of the tables.
     pub fn submit_tables(&self, tables: &[&str]) -> Value {
-        self.cli(&["submit", &self.file_of(tables)])
+        self.cli(&["submit", &self.file_of(tables), "--allow-missing"])
     }
 
     /// Submits another job over table `t`, which begins at `start`. `rule` is one more line of its table.

@@ -51,7 +51,8 @@ impl TestCluster {
 
     /// Submits the job with these lines of `[sink]`, and waits until it has copied its tables.
     pub fn start_kafka_job(&self, sink: &str) {
-        self.try_cli(&["submit", &self.kafka_job_file(sink)]).unwrap();
+        self.try_cli(&["submit", &self.kafka_job_file(sink), "--allow-missing"])
+            .unwrap();
         self.await_applied();
     }
 

@@ -21,6 +21,7 @@ pub mod hostile_settings;
 pub mod job;
 pub mod kafka;
 pub mod line;
+pub mod listener;
 pub mod log;
 pub mod metrics;
 pub mod peers;

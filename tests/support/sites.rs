@@ -67,7 +67,10 @@ impl TestCluster {
 
     /// Submits a file, and waits until its job streams.
     pub fn start_job_from(&self, file: &str) {
-        self.await_job_state(self.cli(&["submit", file])["name"].as_str().unwrap(), "streaming");
+        self.await_job_state(
+            self.cli(&["submit", file, "--allow-missing"])["name"].as_str().unwrap(),
+            "streaming",
+        );
     }
 
     #[track_caller]

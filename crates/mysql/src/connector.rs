@@ -86,7 +86,7 @@ impl Database {
     ///
     /// # Errors
     /// [`Error::Unreachable`] if this peer does not know the group.
-    pub(crate) fn resolve(&self) -> Result<Self, Error> {
+    pub fn resolve(&self) -> Result<Self, Error> {
         Ok(Self {
             spec: self.connector.primaries.resolve(&self.spec)?,
             connector: self.connector.clone(),

@@ -17,7 +17,7 @@ use peer_cluster::placement::{Candidates, JobRankings, PEERS_TO_ASK_MAX, databas
 use peer_mysql::source::binlog::{replica_uuid, server_id};
 use peer_replication::check::finding::Finding;
 use peer_replication::check::{
-    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, Side, SourceFacts,
+    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OnMissingTables, OtherJobs, ReplicaIds, Side, SourceFacts,
 };
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{ErrorCode, Fault};
@@ -32,6 +32,15 @@ use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of
 
 /// Checks all prerequisites of a job. `is_known` is true if the job is already in the job table.
 pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
+    check_job_with(peer, spec, is_known, OnMissingTables::Warn).await
+}
+
+pub(crate) async fn check_job_with(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    is_known: bool,
+    on_missing_tables: OnMissingTables,
+) -> Checks {
     let me = peer.me();
     if let Some(unchecked) = check_links_from_here(me, spec) {
         return unchecked;
@@ -45,6 +54,7 @@ pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool)
         peer,
         spec,
         is_known,
+        on_missing_tables,
         checks: Checks::default(),
         readings: vec![(me.name().to_owned(), ClockReading::default())],
     };
@@ -199,6 +209,7 @@ struct CheckRun<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     is_known: bool,
+    on_missing_tables: OnMissingTables,
     checks: Checks,
     /// The clock readings collected so far, relative to the requesting peer's clock.
     readings: Vec<(String, ClockReading)>,
@@ -221,6 +232,7 @@ impl CheckRun<'_> {
         let question = CheckRequest {
             source,
             is_known: self.is_known,
+            on_missing_tables: self.on_missing_tables,
             writers: writers_of_cluster(self.peer.jobs(), self.spec, &own).await,
             rings: topology.rings,
             guarded: topology.guarded,

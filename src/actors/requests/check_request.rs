@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use peer_cluster::placement::reach::ServerLogin;
+use peer_flow::login::credentials::undefined_secrets;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::{credentials, login, preflight};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
@@ -47,6 +48,10 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
         CheckPart::Source => preflight::check_source(connector, &question, &now_us).await,
         CheckPart::Target => targets::check(connector, &question, &now_us).await,
         CheckPart::Writers => targets::writers(connector, &question).await,
+        CheckPart::Secrets(task) => connector.database(spec.database(task)).resolve().map(|database| CheckReport {
+            missing_secrets: undefined_secrets(connector.secrets(), &database, spec.secret_names(task)),
+            ..CheckReport::default()
+        }),
         CheckPart::Certificate(task) => {
             let DatabaseSpec { host, port, .. } = spec.database(task);
             login::server_certificate(host, *port).await.map(|certificate| CheckReport {

@@ -6,6 +6,7 @@ pub(crate) mod elections;
 pub(crate) mod health;
 pub(crate) mod job_overlap;
 pub(crate) mod job_report;
+pub(crate) mod missing_secrets;
 pub(crate) mod privileged;
 pub(crate) mod remote_server;
 pub(crate) mod table_plan;

@@ -190,6 +190,8 @@ impl NomadCall {
             file,
             update: true,
             expect_version: expected.and(known),
+            // DTLE accepts a job before its tables exist, and Nomad's clients cannot pass this option.
+            allow_missing: true,
             ..Submit::default()
         };
         let CommandResponse::Submit(submitted) = self.run(Command::Submit(submit)).await? else {

@@ -13,7 +13,7 @@ use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::with_resyncs;
 use peer_cluster::job_table::operations::OperationError;
 use peer_replication::check::finding::Severity;
-use peer_replication::check::{CheckLine, Side};
+use peer_replication::check::{CheckLine, OnMissingTables, Side};
 use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
 use peer_replication::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use peer_replication::job::JobSpec;
@@ -24,8 +24,9 @@ use serde_json::Value;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
-use crate::actors::requests::check::check_job;
+use crate::actors::requests::check::check_job_with;
 use crate::actors::requests::job_overlap::reference_fault;
+use crate::actors::requests::missing_secrets::missing_secrets;
 use crate::actors::requests::table_plan::job_tables;
 use crate::actors::requests::target_commands::adopt_in_target;
 use crate::commands::arguments::{JobText, ParsedJob, duration, note_lines};
@@ -65,6 +66,10 @@ pub struct Submit {
     #[arg(long)]
     #[serde(default)]
     pub adopt: bool,
+    /// Accept a new job whose tables or secrets do not exist yet
+    #[arg(long)]
+    #[serde(default)]
+    pub allow_missing: bool,
     /// Submit a new job without checking its databases first
     #[arg(long)]
     #[serde(default, rename = "check", serialize_with = "write_check", deserialize_with = "read_check")]
@@ -160,7 +165,12 @@ impl Submit {
     }
 
     async fn validate_reverse(&self, peer: &PeerHandle, reverse: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
-        self.validate(peer, reverse).await.map_err(|mut error| {
+        // The forward job may have yet to create the tables that the reverse job reads.
+        let submit = Self {
+            allow_missing: true,
+            ..self.clone()
+        };
+        submit.validate(peer, reverse).await.map_err(|mut error| {
             for fault in &mut error.faults.0 {
                 check::name_job(&mut fault.object, reverse);
             }
@@ -218,11 +228,30 @@ impl Submit {
             return Ok(Vec::new());
         }
         match live_job(peer, &spec.name) {
-            // When progress is adopted, the target's tables are expected to have rows already.
-            Err(_) => warnings_or_refusal(check_job(peer, spec, self.adopt).await),
+            Err(_) => self.check_new(peer, spec).await,
             Ok(old) if self.update => check_update(peer, &old, spec).await,
             Ok(_) => Ok(Vec::new()),
         }
+    }
+
+    async fn check_new(&self, peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+        // When progress is adopted, the target's tables are expected to have rows already.
+        let check = |on_missing| check_job_with(peer, spec, self.adopt, on_missing);
+        if self.allow_missing {
+            return warnings_or_refusal(check(OnMissingTables::Warn).await);
+        }
+        let secrets = async { missing_secrets(peer, spec).await.or(()).map_err(CommandError::invalid) };
+        let ((), mut checks) = tokio::try_join!(secrets, async { Ok(check(OnMissingTables::Fail).await) })?;
+        if checks
+            .refusals()
+            .0
+            .iter()
+            .any(|fault| fault.code == ErrorCode::NoTableSelected)
+        {
+            // Do not ask for privileges on a schema whose name may be misspelled.
+            checks.0.retain(|check| check.finding.id != ErrorCode::TargetPrivileges);
+        }
+        warnings_or_refusal(checks)
     }
 
     /// Returns whether the job table, in its current state, would accept this job.

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 
 use itertools::Itertools;
 use peer_replication::ids::NodeId;
-use peer_replication::job::database::{Secret, address};
+use peer_replication::job::database::address;
 use peer_replication::job::{Constraint, JobSpec, Task};
 use peer_replication::text::matches_glob;
 use peer_schema::stable_hash::hash64;
@@ -245,13 +245,9 @@ struct RequiredSecret {
 
 impl RequiredSecret {
     fn all(spec: &JobSpec, task: Task, roster: &[Member]) -> Vec<Self> {
-        let password = match &spec.database(task).password {
-            Secret::Named(name) => Some(name.as_str()),
-            Secret::Text(_) | Secret::CommandLine(_) => None,
-        };
-        let keys = spec.selection.mask_secrets().into_iter().filter(|_| task == Task::Source);
-        let names = password.into_iter().chain(keys);
-        names.map(|name| Self::new(name, spec, task, roster)).collect()
+        spec.secret_names(task)
+            .map(|name| Self::new(name, spec, task, roster))
+            .collect()
     }
 
     fn new(name: &str, spec: &JobSpec, task: Task, roster: &[Member]) -> Self {

@@ -1,8 +1,10 @@
 //! Looks up the password and the trust settings for a login to a database or a broker.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::job::database::{self, DatabaseSpec, Secret, TlsMode};
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretInventory, SecretUse};
@@ -105,6 +107,23 @@ pub fn find_secret(store: &SecretStore, database: &DatabaseSpec, name: &str) -> 
     let endpoint = secrets::endpoint(&database.host, database.port);
     let known = store.password(name, &endpoint, |variable| std::env::var(variable).ok());
     known.map_err(|reason| UnusableSecret::new(database, reason))
+}
+
+/// Returns those of `names` that are not defined, each with the most similar name of a secret that is bound to `database`.
+pub fn undefined_secrets<'a>(
+    store: &SecretStore,
+    database: &DatabaseSpec,
+    names: impl Iterator<Item = &'a str>,
+) -> BTreeMap<String, Option<String>> {
+    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let mut bound = store.candidate_names(variables);
+    bound.retain(|name| find_secret(store, database, name).is_ok());
+    let similar = |name| nearest(name, bound.iter().map(String::as_str)).map(str::to_owned);
+    let is_missing = |error: UnusableSecret| matches!(*error.reason, SecretError::Missing { .. });
+    names
+        .filter(|name| find_secret(store, database, name).is_err_and(is_missing))
+        .map(|name| (name.to_owned(), similar(name)))
+        .collect()
 }
 
 /// This peer has no password that it is allowed to send to a database. Another peer may have such a password.

@@ -446,6 +446,15 @@ impl SecretStore {
         Ok(inventory)
     }
 
+    /// Returns the names that may be secrets: those in the folder, and those of the `variables` that have the prefix.
+    pub(crate) fn candidate_names(&self, variables: impl Iterator<Item = String>) -> Vec<String> {
+        let in_variables = variables.filter_map(|variable| {
+            let name = variable.strip_prefix(&self.variables)?;
+            Some(name.to_ascii_lowercase().replace('_', "-"))
+        });
+        self.names().unwrap_or_default().into_iter().chain(in_variables).collect()
+    }
+
     fn names(&self) -> Result<Vec<String>, SecretError> {
         let entries = match fs::read_dir(&self.folder) {
             Ok(entries) => entries,

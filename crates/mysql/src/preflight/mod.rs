@@ -10,6 +10,7 @@ pub(crate) mod connections;
 pub(super) mod log_coverage;
 pub(super) mod other_jobs;
 pub(super) mod pair;
+mod selection;
 pub(super) mod settings;
 mod source_replicas;
 mod source_server;
@@ -21,7 +22,7 @@ mod standbys;
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
 use peer_replication::check::finding::{Finding, Severity};
-use peer_replication::check::{CheckReport, CheckRequest, ClockReading, SourceFacts, TableFacts};
+use peer_replication::check::{CheckReport, CheckRequest, ClockReading, OnMissingTables, SourceFacts, TableFacts};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
@@ -80,7 +81,7 @@ pub fn check_source<'a>(
         let tls = access::check_tls(&mut session, endpoint, "source").await?;
         findings.push(tls);
         findings.extend(access::check_identity(&session, "source"));
-        let (grants, tables) = check_source_basics(&mut session, spec, findings).await?;
+        let (grants, tables) = check_source_basics(&mut session, spec, question.on_missing_tables, findings).await?;
         let upstream = other_jobs::upstream(&mut session, &tables.chosen, None).await?;
         if !endpoint.ignores_binlog {
             findings.push(source_server::check_chain(&mut session, spec, &grants, &upstream).await?);
@@ -124,7 +125,7 @@ pub fn check_source<'a>(
 /// Same as `check_source`.
 pub(crate) async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    check_source_basics(session, spec, &mut findings).await?;
+    check_source_basics(session, spec, OnMissingTables::Warn, &mut findings).await?;
     Ok(findings)
 }
 
@@ -132,17 +133,19 @@ pub(crate) async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Re
 pub(crate) async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let grants = check_source_server(session, spec, &mut findings).await?;
-    source_tables::check_selection(session, spec, &grants, &mut findings).await?;
+    selection::check(session, spec, &grants, OnMissingTables::Warn, &mut findings).await?;
     Ok(findings)
 }
 
 async fn check_source_basics(
     session: &mut Session,
     spec: &JobSpec,
+    on_missing: OnMissingTables,
     findings: &mut Vec<Finding>,
 ) -> Result<(Grants, ReadableTables), Error> {
     let grants = check_source_server(session, spec, findings).await?;
-    let tables = source_tables::check(session, spec, &grants, findings).await?;
+    let chosen = selection::check(session, spec, &grants, on_missing, findings).await?;
+    let tables = source_tables::check(session, spec, &grants, &chosen, findings).await?;
     findings.push(source_tables::check_locks(&tables, &grants));
     Ok((grants, tables))
 }
@@ -194,7 +197,7 @@ async fn source_details(
     }
     findings.extend(source_tables::check_printed_text(found, session.flavor()));
     findings.push(source_tables::check_tool_tables(session, spec).await?);
-    findings.extend(source_tables::check_visibility(spec, grants));
+    findings.extend(selection::check_visibility(spec, grants));
     Ok(())
 }
 

@@ -1,19 +1,16 @@
-//! Checks a job's tables on the source. Determines which tables the job selects, whether each can be replicated, and which
+//! Checks a job's tables on the source. Determines whether each selected table can be replicated, and which
 //! related objects will not be replicated.
 //!
 //! The facts about each table are sent to the target's side (`TableFacts`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use itertools::Itertools;
+use peer_replication::check::TableFacts;
 use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::check::{GrantScope, NARROW_PATTERN_FIX, TableFacts, pattern_scopes};
-use peer_replication::diagnostic::nearest_name::nearest;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Faults};
+use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::redactable;
-use peer_replication::scope::selection::unused_rules;
-use peer_replication::scope::{NamePattern, SelectedTable, map_of};
+use peer_replication::scope::{SelectedTable, map_of};
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
 use peer_schema::quote;
@@ -25,14 +22,12 @@ use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive, refused};
+use crate::preflight::selection::suggest_table;
 use crate::schema::cascades;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::session::Session;
 use crate::source::tables;
 use crate::suggested_sql::{ADD_KEY_NOTE, add_key};
-
-/// Maximum number of names searched for a spelling suggestion.
-const NAMES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct ReadableTables {
@@ -49,33 +44,14 @@ pub(super) struct ReadableTables {
     pub deep_cascade: Option<TableName>,
 }
 
-/// Returns the tables that the job selects, and adds a finding for each problem with the selection.
-pub(super) async fn check_selection(
-    session: &mut Session,
-    spec: &JobSpec,
-    grants: &Grants,
-    findings: &mut Vec<Finding>,
-) -> Result<Vec<SelectedTable>, Error> {
-    match tables::chosen(session, spec).await? {
-        Ok(chosen) => {
-            findings.extend(check_unmatched_rules(session, spec, grants, &chosen).await?);
-            Ok(chosen)
-        }
-        Err(Faults(faults)) => {
-            findings.extend(faults.into_iter().map(Finding::from_fault));
-            Ok(Vec::new())
-        }
-    }
-}
-
-/// Returns the job's tables on the source. Adds a finding for each table, and for each problem with the job's table selection.
+/// Reads the job's tables on the source, and adds a finding for each.
 pub(super) async fn check(
     session: &mut Session,
     spec: &JobSpec,
     grants: &Grants,
+    chosen: &[SelectedTable],
     findings: &mut Vec<Finding>,
 ) -> Result<ReadableTables, Error> {
-    let chosen = check_selection(session, spec, grants, findings).await?;
     let mut tables = ReadableTables {
         chosen: chosen.iter().map(|table| table.name.clone()).collect(),
         ..ReadableTables::default()
@@ -144,42 +120,6 @@ pub(super) async fn check(
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)
-}
-
-/// Warns about each table rule that matches no table, because the rule may contain a typo.
-async fn check_unmatched_rules(
-    session: &mut Session,
-    spec: &JobSpec,
-    grants: &Grants,
-    chosen: &[SelectedTable],
-) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
-    for which in unused_rules(&spec.tables, &spec.selection, chosen) {
-        let object = format!("tables {which} of the source");
-        let check = Check::new(ErrorCode::NoTableSelected, &object);
-        // Matching tables may exist, but be invisible to the account because it lacks a privilege.
-        if let Some(hidden) = check_visibility(spec, grants).filter(|_| !which.is_exact()) {
-            let found = "none that the account can see";
-            findings.push(check.fail(found, hidden.expected, hidden.fix));
-            continue;
-        }
-        let similar = match (&which.schema, &which.table) {
-            (NamePattern::Exact(schema), Some(NamePattern::Exact(table))) => {
-                suggest_table(session, &TableName::new(schema, table)).await?
-            }
-            _ => None,
-        };
-        let fix = match similar {
-            Some(name) => format!(
-                "did you mean {name}? If the name in the job is correct, the job replicates the table once it \
-                is created"
-            ),
-            None => "check the name. If the name is correct, the job replicates the table once the table is created".to_owned(),
-        };
-        let found = "no matching table (either none exists yet, or all matching tables are excluded)";
-        findings.push(check.warn(found, "at least one table", fix));
-    }
-    Ok(findings)
 }
 
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
@@ -311,29 +251,6 @@ async fn check_table(
     Ok(table)
 }
 
-/// Suggests a table that the user may have meant by a nonexistent name: either a similarly named table in the same schema, or a
-/// table of the same name in a similarly named schema.
-async fn suggest_table(session: &mut Session, name: &TableName) -> Result<Option<TableName>, Error> {
-    let tables = format!(
-        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} LIMIT {NAMES_MAX}",
-        quote::text(&name.schema)
-    );
-    let schemas = format!(
-        "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = {} LIMIT {NAMES_MAX}",
-        quote::text(&name.table)
-    );
-    let tables: Vec<String> = session.rows(tables).await?;
-    if tables.contains(&name.table) {
-        return Ok(None);
-    }
-    if let Some(table) = nearest(&name.table, tables.iter().map(String::as_str)) {
-        return Ok(Some(TableName::new(&name.schema, table)));
-    }
-    let schemas: Vec<String> = session.rows(schemas).await?;
-    let schema = nearest(&name.schema, schemas.iter().map(String::as_str));
-    Ok(schema.map(|schema| TableName::new(schema, &name.table)))
-}
-
 fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Finding {
     let fix = format!("{}; -- {ADD_KEY_NOTE}", add_key(name, columns));
     let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
@@ -427,32 +344,6 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
         .collect();
     let expected = "parent tables in the job: otherwise rows on the target may refer to missing parent rows";
     check.warn(list(&found), expected, fix)
-}
-
-/// Reports missing privileges that may hide tables from the job's patterns.
-pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
-    let hidden = pattern_scopes(spec)
-        .into_iter()
-        .filter(|scope| !grants.has_scope("SELECT", &scope.to_string()));
-    let fix = |scope: GrantScope| {
-        if scope.includes_system_schema() {
-            format!("-- {NARROW_PATTERN_FIX}")
-        } else {
-            grant("SELECT", &scope.to_string(), grants)
-        }
-    };
-    // The comment comes last, so that it hides no statement.
-    let mut fixes: Vec<String> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
-    fixes.dedup();
-    let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
-    (!fixes.is_empty()).then(|| {
-        inconclusive(
-            Check::new(ErrorCode::InvisibleTables, "tables matching the job's patterns"),
-            Severity::Warn,
-            hidden,
-            fixes.join("; "),
-        )
-    })
 }
 
 /// Warns of tables that look like those of gh-ost or pt-online-schema-change.

@@ -18,7 +18,7 @@ pub use grants::{
 pub use guard_context::GuardContext;
 pub use log_coverage::{LogSettings, SchemaFilter};
 pub use report::{
-    CheckLine, CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OtherJobs, ReplicaIds, ServerFacts,
-    Side, SourceFacts, TableFacts,
+    CheckLine, CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OnMissingTables, OtherJobs,
+    ReplicaIds, ServerFacts, Side, SourceFacts, TableFacts,
 };
 pub use table_plan::{ColumnPlan, TablePlan, TablesPlan};

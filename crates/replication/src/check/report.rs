@@ -4,6 +4,8 @@
 //! `commands::job::check`. Sent as JSON, so fields may only be added. There may be no peer that can reach both databases, so the
 //! peer that inspects the source returns plain facts, which another peer compares with the target.
 
+use std::collections::BTreeMap;
+
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, RowKey, TableSchema};
@@ -47,6 +49,17 @@ pub enum CheckPart {
     Writers,
     /// Fetch the TLS certificate of this task's server, without logging in.
     Certificate(Task),
+    /// List the secrets of this task that the peer lacks.
+    Secrets(Task),
+}
+
+/// How a check treats a job that selects no table, or names a schema that does not exist.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnMissingTables {
+    #[default]
+    Warn,
+    Fail,
 }
 
 /// A read-only check request to one peer.
@@ -58,6 +71,8 @@ pub struct CheckRequest {
     pub source: Option<SourceFacts>,
     /// Whether the job is already in the job table, in which case existing data on the target belongs to it.
     pub is_known: bool,
+    #[serde(default)]
+    pub on_missing_tables: OnMissingTables,
     /// Other jobs in the cluster that write to the same tables. Set only for `CheckPart::Target`.
     pub writers: Vec<OverlappingTable>,
     /// The rings that the job would form with other jobs in the cluster. Set only for `CheckPart::Target`.
@@ -106,6 +121,9 @@ pub struct CheckReport {
     pub clock: Option<ClockReading>,
     /// Other jobs that write to the same tables, according to the target. Set only for `CheckPart::Writers`.
     pub writers: Vec<OverlappingTable>,
+    /// The secrets that the peer lacks, each with the most similar name that it has. Set only for `CheckPart::Secrets`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_secrets: BTreeMap<String, Option<String>>,
 }
 
 impl CheckRequest {
@@ -116,6 +134,7 @@ impl CheckRequest {
             spec: spec.clone(),
             source: None,
             is_known: false,
+            on_missing_tables: OnMissingTables::Warn,
             writers: Vec::new(),
             rings: Vec::new(),
             guarded: Vec::new(),

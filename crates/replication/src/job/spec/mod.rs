@@ -30,7 +30,7 @@ use crate::ddl::policy::{DdlAction, DdlPolicy};
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::fault::Fault;
 use crate::ids::JobName;
-use crate::job::database::DatabaseSpec;
+use crate::job::database::{DatabaseSpec, Secret};
 use crate::job::kafka::sink::KafkaSink;
 use crate::job::policy::{Policy, ReschedulePolicy, RescheduleTable, RestartPolicy};
 use crate::scope::job_scope::JobScope;
@@ -106,6 +106,20 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// Returns the secrets that a task needs: that of its login, and the keys of its masks.
+    pub fn secret_names(&self, task: Task) -> impl Iterator<Item = &str> {
+        let password = match &self.database(task).password {
+            Secret::Named(name) => Some(name.as_str()),
+            Secret::Text(_) | Secret::CommandLine(_) => None,
+        };
+        let keys = self
+            .selection
+            .mask_secrets()
+            .into_iter()
+            .filter(move |_| task == Task::Source);
+        password.into_iter().chain(keys)
+    }
+
     pub fn scope(&self) -> JobScope {
         JobScope::new(self.tables.clone(), self.selection.clone(), self.resyncs.clone())
     }

@@ -1,0 +1,165 @@
+//! Checks which tables a job selects on the source, and suggests the nearest name for a rule that matches none.
+//!
+//! A suggestion names only what the job's account can see and its secret allows, which `peer plan` would show too.
+
+use itertools::Itertools;
+use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::check::{GrantScope, NARROW_PATTERN_FIX, OnMissingTables, pattern_scopes};
+use peer_replication::diagnostic::nearest_name::nearest;
+use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::job::{JobSpec, StartPoint};
+use peer_replication::scope::selection::{SYSTEM_SCHEMAS, unused_rules};
+use peer_replication::scope::{NamePattern, SelectedTable, TablePattern};
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+
+use crate::error::Error;
+use crate::grants::Grants;
+use crate::preflight::access::{grant, inconclusive};
+use crate::session::Session;
+use crate::source::tables;
+
+/// Maximum number of tables searched for a spelling suggestion.
+const NAMES_MAX: usize = 10_000;
+
+/// Returns the tables that the job selects, and adds a finding for each problem with the selection.
+pub(super) async fn check(
+    session: &mut Session,
+    spec: &JobSpec,
+    grants: &Grants,
+    on_missing: OnMissingTables,
+    findings: &mut Vec<Finding>,
+) -> Result<Vec<SelectedTable>, Error> {
+    let mut selected = tables::chosen(session, spec).await?;
+    if selected.is_err() && spec.source.start == StartPoint::SnapshotOnly {
+        // Select as a streaming job does, so that an unmatched rule is refused below, with the nearest name.
+        let mut streaming = spec.clone();
+        streaming.source.start = StartPoint::Snapshot;
+        selected = tables::chosen(session, &streaming).await?;
+    }
+    let chosen = match selected {
+        Ok(chosen) => chosen,
+        Err(Faults(faults)) => {
+            findings.extend(faults.into_iter().map(Finding::from_fault));
+            return Ok(Vec::new());
+        }
+    };
+    for pattern in unused_rules(&spec.tables, &spec.selection, &chosen) {
+        let rule = UnmatchedRule::read(session, pattern, &chosen).await?;
+        let is_refused = on_missing == OnMissingTables::Fail && (chosen.is_empty() || rule.is_schema_missing);
+        findings.push(rule.finding(spec, grants, is_refused));
+    }
+    Ok(chosen)
+}
+
+struct UnmatchedRule {
+    pattern: TablePattern,
+    is_schema_missing: bool,
+    /// The schema or table with the most similar name, unless the job already selects it.
+    similar: Option<String>,
+}
+
+impl UnmatchedRule {
+    async fn read(session: &mut Session, pattern: TablePattern, chosen: &[SelectedTable]) -> Result<Self, Error> {
+        let mut is_schema_missing = false;
+        let mut similar = None;
+        if let NamePattern::Exact(schema) = &pattern.schema {
+            let mut schemas: Vec<String> = session.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA").await?;
+            schemas.retain(|name| session.allowed_schemas().allows(name));
+            is_schema_missing = !schemas.contains(schema);
+            if let Some(NamePattern::Exact(table)) = &pattern.table {
+                let meant = suggest_table(session, &TableName::new(schema, table)).await?;
+                let unselected = meant.filter(|name| chosen.iter().all(|table| table.name != *name));
+                similar = unselected.map(|name| name.to_string());
+            } else if is_schema_missing {
+                schemas.retain(|name| !SYSTEM_SCHEMAS.contains(&name.as_str()));
+                let meant = nearest(schema, schemas.iter().map(String::as_str));
+                let unselected = meant.filter(|name| chosen.iter().all(|table| table.name.schema != *name));
+                similar = unselected.map(str::to_owned);
+            }
+        }
+        Ok(Self {
+            pattern,
+            is_schema_missing,
+            similar,
+        })
+    }
+
+    fn finding(&self, spec: &JobSpec, grants: &Grants, is_refused: bool) -> Finding {
+        let object = format!("tables {} of the source", self.pattern);
+        let check = Check::new(ErrorCode::NoTableSelected, &object);
+        let suggestion = self.similar.as_ref().map(|name| format!("did you mean `{name}`?"));
+        // Matching tables may exist, but be invisible to the account because it lacks a privilege.
+        if let Some(hidden) = check_visibility(spec, grants).filter(|_| !self.pattern.is_exact()) {
+            let fix = suggestion.map_or(hidden.fix, Into::into);
+            return check.fail(
+                "none that the account can see",
+                "at least one table, and SELECT on its schema",
+                fix,
+            );
+        }
+        let found = if self.is_schema_missing {
+            "no matching table, because the schema does not exist"
+        } else {
+            "no matching table (either none exists yet, or all matching tables are excluded)"
+        };
+        let fix = suggestion.unwrap_or_else(|| "check the names in [[tables]] and [[exclude]]".to_owned());
+        if spec.source.start == StartPoint::SnapshotOnly {
+            check.fail(found, "at least one table", fix)
+        } else if is_refused {
+            check.fail(found, "at least one table, or --allow-missing if it is created later", fix)
+        } else {
+            check.warn(found, "at least one table; a table is replicated once it is created", fix)
+        }
+    }
+}
+
+/// Suggests a table that the user may have meant by a nonexistent name: either a similarly named table in the same schema, or a
+/// table of the same name in a similarly named schema.
+pub(super) async fn suggest_table(session: &mut Session, name: &TableName) -> Result<Option<TableName>, Error> {
+    let tables = format!(
+        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} LIMIT {NAMES_MAX}",
+        quote::text(&name.schema)
+    );
+    let schemas = format!(
+        "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_NAME = {} LIMIT {NAMES_MAX}",
+        quote::text(&name.table)
+    );
+    let tables: Vec<String> = session.rows(tables).await?;
+    if tables.contains(&name.table) {
+        return Ok(None);
+    }
+    if let Some(table) = nearest(&name.table, tables.iter().map(String::as_str)) {
+        return Ok(Some(TableName::new(&name.schema, table)));
+    }
+    let mut schemas: Vec<String> = session.rows(schemas).await?;
+    schemas.retain(|schema| session.allowed_schemas().allows(schema));
+    let schema = nearest(&name.schema, schemas.iter().map(String::as_str));
+    Ok(schema.map(|schema| TableName::new(schema, &name.table)))
+}
+
+/// Reports missing privileges that may hide tables from the job's patterns.
+pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
+    let hidden = pattern_scopes(spec)
+        .into_iter()
+        .filter(|scope| !grants.has_scope("SELECT", &scope.to_string()));
+    let fix = |scope: GrantScope| {
+        if scope.includes_system_schema() {
+            format!("-- {NARROW_PATTERN_FIX}")
+        } else {
+            grant("SELECT", &scope.to_string(), grants)
+        }
+    };
+    // The comment comes last, so that it hides no statement.
+    let mut fixes: Vec<String> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
+    fixes.dedup();
+    let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
+    (!fixes.is_empty()).then(|| {
+        inconclusive(
+            Check::new(ErrorCode::InvisibleTables, "tables matching the job's patterns"),
+            Severity::Warn,
+            hidden,
+            fixes.join("; "),
+        )
+    })
+}
