@@ -17,6 +17,8 @@ use crate::support::writer::Writer;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "p@ss/word";
+/// Unlike a stock server, a test server is not durable.
+const DURABILITY_WARNING: &str = "PEER1814";
 const SHOP: [&str; 11] = [
     "USE {}",
     "CREATE TABLE customers (id INT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(20))",
@@ -455,7 +457,12 @@ fn missing_table_is_replicated_once_it_is_created() {
     // A privilege on a missing table cannot be granted.
     cluster.peers.any().cli(&["check", &cluster.file_of(&["/.*/"])]);
     let file = cluster.file_of(&["t"]);
-    let submitted = cluster.peers.any().command(&["submit", &file, "--wait"]).output().unwrap();
+    let submitted = cluster
+        .peers
+        .any()
+        .command(&["submit", &file, "--wait", "--allow-missing"])
+        .output()
+        .unwrap();
     assert_output(output_text(&submitted), 0, &["no matching table"]);
     cluster.on_source(&[
         "CREATE DATABASE {}",
@@ -481,16 +488,14 @@ fn copy_fills_and_reports_an_unportable_generated_column() {
     assert_eq!(user.cluster.text(&user.target, "SELECT v FROM {}.t"), "1");
 }
 
-#[test]
-#[ignore = "needs MySQL"]
-fn one_run_names_all_missing_privileges() {
-    let user = CopyUser::new("privileges", &[]);
-    for server in [user.cluster.source, user.target] {
-        user.cluster.run(&server, &["REVOKE ALL ON *.* FROM me"]);
-    }
-    let output = user.command(&user.url(user.target), &[]).output().unwrap();
+/// Runs a copy, and then the `GRANT` statements that it printed. Returns the copy's exit code.
+fn run_printed_grants(user: &CopyUser, flags: &[&str]) -> Option<i32> {
+    let output = user.command(&user.url(user.target), flags).output().unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
-    let (on_source, on_target) = text.split_once("on the target, run:").expect(&text);
+    println!("{text}");
+    let codes = text.matches("PEER").count() - text.matches(DURABILITY_WARNING).count();
+    assert_eq!(codes, 1, "{text}");
+    let (on_source, on_target) = text.split_once("on the target, run:").unwrap_or((&text, ""));
     for (server, part) in [(user.cluster.source, on_source), (user.target, on_target)] {
         let grants: Vec<&str> = part
             .lines()
@@ -499,8 +504,59 @@ fn one_run_names_all_missing_privileges() {
             .collect();
         user.cluster.run(&server, &grants);
     }
-    assert_output(user.copy(&[]), 0, &["is equal on both sides:"]);
+    output.status.code()
+}
+
+fn assert_printed_grants_are_complete(user: &CopyUser, source_setup: &[&str]) {
+    for server in [user.cluster.source, user.target] {
+        user.cluster.run(&server, &["REVOKE ALL ON *.* FROM me"]);
+    }
+    user.cluster.on_source(source_setup);
+    assert_eq!(run_printed_grants(user, &[]), Some(1));
+    assert_copies_with_binlog(user);
+}
+
+fn assert_copies_with_binlog(user: &CopyUser) {
+    let output = user.command(&user.url(user.target), &["--json"]).output().unwrap();
+    let (code, text) = output_text(&output);
+    assert!(code == Some(0) && !text.contains("GRANT"), "{text}");
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(result["binlog"], true, "{text}");
     assert_eq!(user.difference(), None);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn one_run_names_all_missing_privileges() {
+    let xa = ["XA START 'x'; XA END 'x'; XA COMMIT 'x' ONE PHASE"];
+    assert_printed_grants_are_complete(&CopyUser::new("privileges", &[]), &xa);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn failed_checks_do_not_repeat_the_missing_privileges() {
+    assert_printed_grants_are_complete(&CopyUser::new("reader", &[]), &["GRANT SELECT ON {}.* TO me"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn one_run_names_all_missing_privileges_on_mariadb() {
+    let [source, target] = ["old", "new"].map(|name| servers::start_series("mariadb-11", name, &["--log-slave-updates=OFF"]));
+    assert_printed_grants_are_complete(&CopyUser::between("maria_grants", source, target), &[]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn missing_privileges_for_the_binlog_are_printed_but_optional() {
+    let user = CopyUser::new("optional", &[]);
+    user.cluster
+        .on_source(&["REVOKE REPLICATION SLAVE, REPLICATION CLIENT, SUPER ON *.* FROM me"]);
+    assert_eq!(run_printed_grants(&user, &["--dry-run"]), Some(0));
+    user.cluster
+        .on_source(&["REVOKE REPLICATION SLAVE, REPLICATION CLIENT ON *.* FROM me"]);
+    assert_eq!(run_printed_grants(&user, &["--dry-run", "--follow"]), Some(1));
+    user.cluster.on_source(&["GRANT SUPER ON *.* TO me"]);
+    assert_copies_with_binlog(&user);
 }
 
 #[test]

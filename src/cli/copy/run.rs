@@ -95,7 +95,7 @@ impl<'a> CopyRun<'a> {
             self.print(&text, &json!({ "binlog": self.result.uses_binlog, "inventory": inventory }));
             return match self.scope.missing_privileges.clone() {
                 _ if inventory.has_failed() => Err(self.failure()),
-                Some(missing) => Err(CommandError::failed(missing)),
+                Some(missing) => Err(CommandError::failed(missing.fault)),
                 None => Ok(()),
             };
         }
@@ -144,11 +144,14 @@ impl<'a> CopyRun<'a> {
             choice.ignores_triggers = !triggers.is_empty();
             self.copied_triggers = triggers;
         }
-        let job = choice.accept(self.peer, self.flags).await.map_err(|refusal| {
-            let mut refusal = for_copy(refusal);
-            refusal.faults.0.extend(self.scope.missing_privileges.clone());
+        let missing = self.scope.missing_privileges.as_ref();
+        let is_covered = |code| missing.is_some_and(|missing| missing.covered_checks.contains(&code));
+        let mut job = choice.accept(self.peer, self.flags).await.map_err(|mut refusal| {
+            refusal.faults.0.retain(|fault| !is_covered(fault.code));
+            refusal.faults.0.extend(missing.map(|missing| missing.fault.clone()));
             refusal
         })?;
+        job.warnings.retain(|check| !is_covered(check.finding.id));
         self.result.uses_binlog = !job.spec.source.endpoint.ignores_binlog;
         check::lines(&job.warnings, WIDTH_DEFAULT)
             .lines()
@@ -158,12 +161,17 @@ impl<'a> CopyRun<'a> {
     }
 
     /// Prints what the user should know before the target is changed.
-    fn announce(&self) {
+    fn announce(&mut self) {
         for sentence in self.scope.inventory.details(ItemOutcome::Failed) {
             self.print_message(&sentence);
         }
-        if let Some(missing) = self.scope.missing_privileges.as_ref().filter(|_| !self.flags.dry_run) {
-            self.progress.println(&missing.to_string());
+        // A dry run reports required privileges as its error instead.
+        if let Some(missing) = self
+            .scope
+            .missing_privileges
+            .take_if(|missing| !(self.flags.dry_run && missing.are_required))
+        {
+            self.progress.println(&missing.fault.to_string());
         }
         let accounts = self.scope.pending_accounts();
         if !accounts.is_empty() {
@@ -373,8 +381,8 @@ impl<'a> CopyRun<'a> {
             )
         };
         let mut error = CommandError::failed(copy_fault("the copy is incomplete", &found, &fix));
-        if !self.result.is_source_written && !self.has_failed(ItemKind::Table) {
-            error.faults.0.extend(self.scope.missing_privileges.clone());
+        if let Some(missing) = &self.scope.missing_privileges {
+            error.faults.push(missing.fault.clone());
         }
         error
     }

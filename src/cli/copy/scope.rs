@@ -5,7 +5,7 @@ use peer_mysql::error::Error;
 use peer_mysql::grants::Grants;
 use peer_mysql::objects::listing::{self, ListedTable, Listing};
 use peer_mysql::objects::programs::ListedProgram;
-use peer_mysql::objects::{AccountScript, CopyNeeds, SourceAccounts};
+use peer_mysql::objects::{AccountScript, CopyNeeds, MissingPrivileges, SourceAccounts};
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_replication::cutover::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
@@ -34,8 +34,8 @@ pub(super) struct CopyScope {
     /// The source's transactions when the copy began.
     pub executed: TransactionSet,
     pub was_written_recently: bool,
-    /// The `GRANT` statements for all privileges that the two accounts lack; `None` if there are none.
-    pub missing_privileges: Option<Fault>,
+    /// `None` if the two accounts lack nothing, or once it has been printed.
+    pub missing_privileges: Option<MissingPrivileges>,
     filter: ItemFilter,
     is_whole_server: bool,
 }
@@ -94,7 +94,7 @@ impl CopyScope {
         let last_write = scope.tables().filter_map(|table| table.written_at).max();
         scope.was_written_recently = last_write.is_some_and(|at| Some(at + RECENT_WRITE_S) >= now);
         scope.missing_privileges = scope
-            .find_missing_privileges(flags, &grants, target.as_deref_mut())
+            .find_missing_privileges(flags, source, &grants, target.as_deref_mut())
             .await
             .map_err(failed)?;
         scope.check()?;
@@ -108,9 +108,10 @@ impl CopyScope {
     async fn find_missing_privileges(
         &self,
         flags: &CopyCommand,
+        source: &mut Session,
         grants: &Grants,
         target: Option<&mut Session>,
-    ) -> Result<Option<Fault>, Error> {
+    ) -> Result<Option<MissingPrivileges>, Error> {
         let definers = self.programs().filter_map(|program| program.definer.rsplit_once('@'));
         let needs = CopyNeeds {
             inventory: &self.inventory,
@@ -119,17 +120,7 @@ impl CopyScope {
             granted: self.pending_accounts().iter().flat_map(AccountScript::privileges).collect(),
             definers: definers.map(|(user, _)| user).collect(),
         };
-        let on_target = match target {
-            Some(target) => needs.on_target(target, self.renamed.as_deref()).await?,
-            None => Vec::new(),
-        };
-        let sides = [("source", needs.on_source(grants)), ("target", on_target)].into_iter();
-        let fix = sides
-            .filter(|(_, statements)| !statements.is_empty())
-            .map(|(side, statements)| format!("on the {side}, run:\n{}", statements.join("\n")))
-            .join("\n");
-        let found = "the accounts lack privileges that a complete copy needs";
-        Ok((!fix.is_empty()).then(|| Fault::new(ErrorCode::MissingPrivilege, "privileges", found, "", fix)))
+        needs.missing(source, grants, target, self.renamed.as_deref()).await
     }
 
     fn check(&self) -> Result<(), CommandError> {
@@ -141,7 +132,7 @@ impl CopyScope {
         let unreadable = unreadable.map(|item| format!("`{}`", item.schema)).join(", ");
         if let Some(missing) = self.missing_privileges.clone().filter(|_| !unreadable.is_empty()) {
             let found = format!("the source's account lacks SELECT on the whole schema {unreadable}").into();
-            return Err(CommandError::failed(Fault { found, ..missing }));
+            return Err(CommandError::failed(Fault { found, ..missing.fault }));
         }
         let (object, found, fix) = match self.filter.unmatched(&self.inventory).first() {
             Some(pattern) => (

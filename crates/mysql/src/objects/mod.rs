@@ -11,5 +11,5 @@ pub mod programs;
 pub mod sequences;
 
 pub use account_copy::{AccountScript, SourceAccounts};
-pub use privileges::CopyNeeds;
+pub use privileges::{CopyNeeds, MissingPrivileges};
 pub use program_copy::ProgramCopier;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use peer_replication::check::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use peer_replication::cutover::{Inventory, ItemKind, UNLISTED};
+use peer_replication::diagnostic::{ErrorCode, Fault};
 use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
@@ -13,6 +14,7 @@ use crate::grants::Grants;
 use crate::objects::accounts::SCHEMA_PRIVILEGES;
 use crate::objects::listing::reads_routines;
 use crate::session::Session;
+use crate::source::binlog::prepared_search::is_xa_used;
 
 const PROGRAM_KINDS: [ItemKind; 5] = [
     ItemKind::View,
@@ -22,15 +24,44 @@ const PROGRAM_KINDS: [ItemKind; 5] = [
     ItemKind::Event,
 ];
 
+/// The checks of a job that report missing privileges, each with those privileges.
+const SOURCE_CHECKS: [(ErrorCode, &[&str]); 5] = [
+    (ErrorCode::SourcePrivileges, &BINLOG_PRIVILEGES),
+    (ErrorCode::SourcePrivileges, &["XA_RECOVER_ADMIN"]),
+    (ErrorCode::BinlogPosition, &["REPLICATION CLIENT"]),
+    (ErrorCode::JobsWritingToSource, &["SELECT"]),
+    (ErrorCode::LockTablesPrivilege, &["LOCK TABLES"]),
+];
+const TARGET_CHECKS: [(ErrorCode, &[&str]); 6] = [
+    (ErrorCode::TargetPrivileges, &ROW_PRIVILEGES),
+    (ErrorCode::TargetPrivileges, &DEFINITION_PRIVILEGES),
+    (ErrorCode::CreateTablePrivilege, &["CREATE", "REFERENCES"]),
+    (ErrorCode::DefinitionsNotTried, &DEFINITION_PRIVILEGES),
+    (ErrorCode::TargetTriggers, &["TRIGGER"]),
+    (ErrorCode::TargetEvents, &["EVENT"]),
+];
+
 /// What a copy will do. Objects that the account cannot list are assumed to exist.
 pub struct CopyNeeds<'a> {
     pub inventory: &'a Inventory,
+    /// Whether the copy fails without the binary log. Otherwise, it uses the log if it can.
     pub needs_binlog: bool,
     pub compares_definers: bool,
     /// The user names of the programs' definers.
     pub definers: Vec<&'a str>,
     /// The privileges that the copied accounts have on any object.
     pub granted: BTreeSet<String>,
+}
+
+/// The privileges that the accounts of a copy lack.
+#[derive(Clone, Debug)]
+pub struct MissingPrivileges {
+    /// Has the `GRANT` statements for both servers.
+    pub fault: Fault,
+    /// `false` if the copy can be complete without them, by not using the binary log.
+    pub are_required: bool,
+    /// The checks whose findings would only repeat a part of `fault`.
+    pub covered_checks: Vec<ErrorCode>,
 }
 
 /// Collects the privileges that an account lacks, by the scope of their `GRANT`.
@@ -70,12 +101,29 @@ impl<'a> MissingGrants<'a> {
         }
     }
 
-    fn statements(self) -> Vec<String> {
+    fn is_empty(&self) -> bool {
+        self.by_scope.is_empty()
+    }
+
+    /// Returns the checks for which at least one of the listed privileges is missing.
+    fn affected_checks(&self, checks: &[(ErrorCode, &[&str])]) -> Vec<ErrorCode> {
+        let is_missing = |privilege: &&str| {
+            self.by_scope
+                .values()
+                .flatten()
+                .any(|missing| *missing == self.grants.name_of(privilege))
+        };
+        let affected = checks.iter().filter(|(_, privileges)| privileges.iter().any(is_missing));
+        affected.map(|(code, _)| *code).collect()
+    }
+
+    fn instructions(self, side: &str) -> Option<String> {
         let statement = |(scope, privileges): (String, Vec<&str>)| {
             let privileges = privileges.into_iter().unique().join(", ");
             format!("GRANT {privileges} ON {scope} TO {};", self.grants.account())
         };
-        self.by_scope.into_iter().map(statement).collect()
+        let statements = self.by_scope.into_iter().map(statement).join("\n");
+        (!statements.is_empty()).then(|| format!("on the {side}, run:\n{statements}"))
     }
 }
 
@@ -88,8 +136,75 @@ impl CopyNeeds<'_> {
         self.has(&[ItemKind::Account]) || self.compares_definers && self.has(&PROGRAM_KINDS)
     }
 
-    /// Returns the statements to run on the source.
-    pub fn on_source(&self, grants: &Grants) -> Vec<String> {
+    /// Returns `None` if the accounts lack nothing. `target` is `None` unless it is a MySQL server, and `renamed` is its schema if
+    /// that has another name.
+    pub async fn missing(
+        &self,
+        source: &mut Session,
+        source_grants: &Grants,
+        target: Option<&mut Session>,
+        renamed: Option<&str>,
+    ) -> Result<Option<MissingPrivileges>, Error> {
+        let mut on_source = self.on_source(source_grants);
+        let target_grants;
+        let mut on_target = None;
+        if let Some(target) = target {
+            target_grants = Grants::read(target).await?;
+            on_target = Some(self.on_target(target, &target_grants, renamed).await?);
+        }
+        let lacks_basics = !on_source.is_empty() || on_target.as_ref().is_some_and(|missing| !missing.is_empty());
+        self.add_binlog_privileges(source, &mut on_source).await?;
+        if !lacks_basics && on_source.is_empty() {
+            return Ok(None);
+        }
+        // A copy can succeed without these two, but the next run might warn about them.
+        let tables = self.inventory.selected().filter(|item| item.kind == ItemKind::Table);
+        for schema in tables.map(|item| item.schema.as_str()).unique() {
+            on_source.on_schema(&["LOCK TABLES"], schema);
+            if let Some(on_target) = &mut on_target {
+                on_target.on_schema(&["EVENT"], renamed.unwrap_or(schema));
+            }
+        }
+        let mut covered_checks = on_source.affected_checks(&SOURCE_CHECKS);
+        let mut instructions = Vec::from_iter(on_source.instructions("source"));
+        if let Some(on_target) = on_target {
+            covered_checks.extend(on_target.affected_checks(&TARGET_CHECKS));
+            instructions.extend(on_target.instructions("target"));
+        }
+        let found = if lacks_basics {
+            "the accounts lack privileges that a complete copy needs"
+        } else {
+            "the source's account lacks the privileges to use the binary log"
+        };
+        Ok(Some(MissingPrivileges {
+            fault: Fault::new(ErrorCode::MissingPrivilege, "privileges", found, "", instructions.join("\n")),
+            are_required: lacks_basics || self.needs_binlog,
+            covered_checks,
+        }))
+    }
+
+    async fn add_binlog_privileges(&self, source: &mut Session, missing: &mut MissingGrants<'_>) -> Result<(), Error> {
+        let sql = "SELECT @@GLOBAL.log_bin, @@GLOBAL.log_slave_updates";
+        let (has_binlog, logs_updates): (bool, bool) = source.first(sql).await?.unwrap_or_default();
+        let uses_binlog = self.needs_binlog || has_binlog && self.has(&[ItemKind::Table]);
+        if !uses_binlog {
+            return Ok(());
+        }
+        for privilege in BINLOG_PRIVILEGES {
+            missing.global(privilege);
+        }
+        if is_xa_used(source).await? {
+            missing.global("XA_RECOVER_ADMIN");
+        }
+        // The job must then rule out that the source is a replica, whose log would be incomplete.
+        if !logs_updates && source.flavor().server().is_mariadb() {
+            missing.global("SLAVE MONITOR");
+        }
+        missing.on_schema(&["SELECT"], META_SCHEMA_DEFAULT);
+        Ok(())
+    }
+
+    fn on_source<'a>(&self, grants: &'a Grants) -> MissingGrants<'a> {
         let mut missing = MissingGrants::new(grants);
         for item in self.inventory.selected() {
             match item.kind {
@@ -109,17 +224,16 @@ impl CopyNeeds<'_> {
         if self.reads_accounts() {
             missing.on_schema(&["SELECT"], "mysql");
         }
-        if self.needs_binlog {
-            BINLOG_PRIVILEGES.into_iter().for_each(|privilege| missing.global(privilege));
-            missing.on_schema(&["SELECT"], META_SCHEMA_DEFAULT);
-        }
-        missing.statements()
+        missing
     }
 
-    /// Returns the statements to run on a MySQL target. `renamed` is the target's schema if it has another name.
-    pub async fn on_target(&self, session: &mut Session, renamed: Option<&str>) -> Result<Vec<String>, Error> {
-        let grants = Grants::read(session).await?;
-        let mut missing = MissingGrants::new(&grants);
+    async fn on_target<'a>(
+        &'a self,
+        session: &mut Session,
+        grants: &'a Grants,
+        renamed: Option<&str>,
+    ) -> Result<MissingGrants<'a>, Error> {
+        let mut missing = MissingGrants::new(grants);
         let for_tables = [&ROW_PRIVILEGES[..], &DEFINITION_PRIVILEGES].concat();
         for schema in [META_SCHEMA_DEFAULT.to_owned(), shadow_schema(META_SCHEMA_DEFAULT)] {
             missing.on_schema(&for_tables, &schema);
@@ -166,6 +280,6 @@ impl CopyNeeds<'_> {
             let privileges = grants.flavor().definer_privileges();
             privileges.iter().for_each(|privilege| missing.global(privilege));
         }
-        Ok(missing.statements())
+        Ok(missing)
     }
 }
