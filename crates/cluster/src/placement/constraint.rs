@@ -191,7 +191,7 @@ fn compile_test(operator: &str, right: &Side) -> Result<Test, Refusal> {
         },
         _ => {
             let expected = format!("one of {}", OPERATORS.join(", "));
-            return Err(refusal(format!("operator `{operator}`"), expected, &operator_fix(operator)));
+            return Err(refusal(format!("operator `{operator}`"), expected, operator_fix(operator)));
         }
     })
 }
