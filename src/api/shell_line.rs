@@ -283,7 +283,7 @@ mod tests {
             ("purge orders", "--yes"),
             ("purge orders --target", "--yes"),
             ("submit <<EOF --wait", "--wait"),
-            ("plan", "no <<EOF"),
+            ("plan", "no JOB|<<EOF"),
             ("plan <<", "peer plan FILE"),
             ("plan orders.toml", "peer plan FILE"),
             ("grants orders.toml", "peer grants FILE"),

@@ -63,9 +63,7 @@ impl PeerAddress {
     /// installed package, and the last is the default port.
     pub fn defaults() -> Vec<Self> {
         let here = node::read_config(&NodeFlags::default()).ok().map(|config| config.socket());
-        let is_named = ["PEER_CONFIG", "PEER_DATA_DIR"]
-            .iter()
-            .any(|name| std::env::var_os(name).is_some());
+        let is_named = is_peer_configured();
         // Treat the package's folder as named, so that its owner is trusted. Its parent folder belongs to root, so only root can
         // have chosen that owner.
         let package = Path::new(PACKAGE_FOLDER).join(SOCKET_NAME);
@@ -104,6 +102,13 @@ impl std::fmt::Display for PeerAddress {
             Self::Tcp { host, port, .. } => write!(f, "{host}:{port}"),
         }
     }
+}
+
+/// Whether the environment names the configuration or the data folder of a local peer.
+pub(super) fn is_peer_configured() -> bool {
+    ["PEER_CONFIG", "PEER_DATA_DIR"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
 }
 
 fn is_loopback(host: &str) -> bool {

@@ -24,6 +24,8 @@ use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::HttpRequest;
+use crate::commands::inspect::version::Version;
+use crate::config::access::SOCKET_NAME;
 
 /// Added to the peer's own timeout for a command, so that the peer's timeout error arrives before the client gives up.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
@@ -60,6 +62,8 @@ pub struct Client {
     trust: Trust,
     token: Option<String>,
     reason: Option<String>,
+    /// Whether even read-only requests go only to a verified peer.
+    always_verifies: bool,
 }
 
 impl Client {
@@ -79,6 +83,7 @@ impl Client {
             },
             token: token(flags)?,
             reason: flags.reason.clone(),
+            always_verifies: false,
         })
     }
 
@@ -93,6 +98,24 @@ impl Client {
             token: token.map(|token| token.trim().to_owned()),
             ..Self::new(flags)?
         })
+    }
+
+    /// Returns the data folder of the peer; `None` unless it runs on this machine and the caller is an admin. Passwords are written
+    /// there, so the peer is verified, and must give the same answer through the socket in that folder.
+    pub fn local_data_dir(&self) -> Option<PathBuf> {
+        let mut client = Self {
+            always_verifies: true,
+            ..self.clone()
+        };
+        let answer = client.run(&Version).ok()?;
+        let secrets_dir = Path::new(answer.secrets_dir.as_ref()?);
+        // If cluster.toml has moved the secrets, only PEER_CONFIG leads to them.
+        let data_dir = secrets_dir.parent().filter(|_| secrets_dir.ends_with("secrets"))?;
+        client.addresses = vec![PeerAddress::Socket {
+            path: data_dir.join(SOCKET_NAME),
+            is_named: false,
+        }];
+        (client.run(&Version).ok()? == answer).then(|| data_dir.to_owned())
     }
 
     /// Sends `request`, which the peer answers within `time_max`.
@@ -188,7 +211,7 @@ impl Client {
     ) -> Result<(PeerAddress, Response<Incoming>), CommandError> {
         // A read-only request without a token may go to an unverified peer. It reveals no secret, and the worst outcome is a
         // false answer.
-        let must_be_trusted = self.token.is_some() || method != Method::GET;
+        let must_be_trusted = self.always_verifies || self.token.is_some() || method != Method::GET;
         let (address, stream) = self.connect(must_be_trusted).await?;
         let silent = |error: hyper::Error| {
             if address.is_plaintext() && (error.is_parse() || error.is_incomplete_message()) {

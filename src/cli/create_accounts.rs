@@ -2,6 +2,8 @@
 //!
 //! Every `GRANT` statement is printed before it runs. The administrator's password goes only to the database. An existing account is never given a new password.
 
+use std::path::PathBuf;
+
 use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
 use peer_mysql::connector::Connector;
@@ -18,6 +20,8 @@ use peer_schema::quote;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
+use crate::cli::address::is_peer_configured;
+use crate::cli::client::{Client, PeerFlags};
 use crate::cli::database_url::DatabaseUrl;
 use crate::cli::login;
 use crate::cli::runtime::command_runtime;
@@ -44,10 +48,10 @@ pub(super) fn run(
     spec: &JobSpec,
     sides: &str,
     options: &PrintGrants,
-    place: &SecretLocation,
+    peer: &PeerFlags,
     is_json: bool,
 ) -> Result<(), CommandError> {
-    let store = secret::store(place)?;
+    let store = secret_store(peer)?;
     let JobGrants { source, target } = if options.switch {
         spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
         JobGrants::for_switch(spec)
@@ -105,6 +109,26 @@ pub(super) fn run(
         }
         Ok(())
     })
+}
+
+/// Returns the secrets in the folder that `--address` names, or else those that `peer secret` would use. If that finds no peer, as in
+/// another working directory, the running peer is asked for its folder.
+fn secret_store(peer: &PeerFlags) -> Result<SecretStore, CommandError> {
+    let store_in = |data_dir| secret::store(&SecretLocation { config: None, data_dir });
+    // clap also fills `address` from PEER_ADDRESS, which must not override PEER_DATA_DIR here.
+    let is_from_flag = peer.address != std::env::var("PEER_ADDRESS").ok();
+    let folder = peer
+        .address
+        .as_ref()
+        .map(PathBuf::from)
+        .filter(|path| is_from_flag && path.is_dir());
+    match store_in(folder) {
+        Err(error) if !is_peer_configured() => {
+            let data_dir = Client::new(peer)?.local_data_dir().ok_or(error)?;
+            store_in(Some(data_dir))
+        }
+        store => store,
+    }
 }
 
 impl<'a> NewAccount<'a> {
@@ -229,7 +253,7 @@ impl<'a> NewAccount<'a> {
 
     /// Creates the account, and returns the path of its secret.
     /// The secret is stored first, so that an interrupted run can be repeated.
-    async fn create(mut self, store: &SecretStore, statements: &[String]) -> Result<std::path::PathBuf, CommandError> {
+    async fn create(mut self, store: &SecretStore, statements: &[String]) -> Result<PathBuf, CommandError> {
         // The suffix makes the password meet the requirements of MySQL's `validate_password` component.
         let password = self
             .password

@@ -20,6 +20,7 @@ mod option_files;
 mod output;
 mod poll;
 mod progress;
+mod resync;
 pub mod run;
 mod runtime;
 pub(crate) mod secret;

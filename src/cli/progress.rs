@@ -179,7 +179,16 @@ impl Lines {
 }
 
 fn summary(view: &StatusView) -> String {
-    let mut text = format!("{}: {}", view.name, view.state.as_str());
+    let is_resyncing = view
+        .copy
+        .tables_detail
+        .iter()
+        .any(|table| table.state == TableCopyState::Resyncing);
+    let activity = match view.state {
+        JobPhase::Copying if is_resyncing => "resynchronizing",
+        state => state.as_str(),
+    };
+    let mut text = format!("{}: {activity}", view.name);
     if let Some(reason) = &view.reason {
         text.push_str(&format!(", {reason}"));
     }

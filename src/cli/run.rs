@@ -13,15 +13,16 @@ use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
 use crate::cli::input::read_file;
 use crate::cli::output::{is_confirmed, print_view};
-use crate::cli::secret::{self, SecretLocation};
-use crate::cli::{completions, create_accounts, elect, snapshot, watch, watch_job, watch_switch, watch_verification};
+use crate::cli::secret;
+use crate::cli::{completions, create_accounts, elect, resync, snapshot, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::access::token::TokensView;
 use crate::commands::arguments::read_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::explain::ExplainView;
 use crate::commands::inspect::show::Show;
 use crate::commands::inspect::version::VersionView;
-use crate::commands::job::grants::{JobOrText, PrintGrants};
+use crate::commands::job::grants::PrintGrants;
+use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::syntax::{CommandSyntax, StatusArgs};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, ResponseText, help};
@@ -97,16 +98,10 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
                 JobOrText::Name(job) => Client::new(&cli.peer)?.run(&Show { job })?.text,
                 JobOrText::Text(mut file) => read_file(&mut file).map(|()| file.text)?,
             };
-            let place = SecretLocation {
-                config: None,
-                data_dir: cli
-                    .peer
-                    .address
-                    .as_ref()
-                    .map(Into::into)
-                    .filter(|path: &std::path::PathBuf| path.is_dir()),
-            };
-            create_accounts::run(&read_job(&text)?.single("`grants`")?, sides, grants, &place, cli.json)?;
+            create_accounts::run(&read_job(&text)?.single("`grants`")?, sides, grants, &cli.peer, cli.json)?;
+        }
+        Command::Resync(request) if request.dry_run => {
+            return resync::preview(&Client::new(&cli.peer)?, request, cli.json).map(|view| exit_code(&view));
         }
         _ => return ask(&Client::new(&cli.peer)?, command, cli.json),
     }
@@ -118,11 +113,6 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     if let Some(text) = command.job_text() {
         read_file(text)?;
     }
-    if let Command::Resync(resync) = &command
-        && resync.dry_run
-    {
-        return ask(client, Command::Verify(resync.preview()), is_json);
-    }
     confirm(&command)?;
     if let Command::Switch(switch) = &mut command {
         switch.announce_hook();
@@ -132,11 +122,16 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         && submit.wait
     {
         terminal::eprint(&answer.text(WIDTH_DEFAULT));
-        let code = watch::follow(client, submitted, submit.timeout, is_json)?;
+        let code = watch::follow(client, submitted, submit.timeout, is_json, watch::success_message)?;
         return match &submitted.reverse {
-            Some(reverse) if code == 0 => watch::follow(client, reverse, submit.timeout, is_json),
+            Some(reverse) if code == 0 => watch::follow(client, reverse, submit.timeout, is_json, watch::success_message),
             _ => Ok(code),
         };
+    }
+    if let (Command::Resync(request), CommandResponse::Resync(requested)) = (&command, &answer)
+        && request.wait
+    {
+        return resync::follow(client, requested, request.timeout, is_json);
     }
     if let (Command::Verify(verify), CommandResponse::Verify(view)) = (&command, &answer)
         && view.is_running()

@@ -12,6 +12,7 @@ use peer_flow::login::secrets::{self, ListedSecret, NewPassword, SecretError, Se
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretPolicy, SecretUse};
 
+use crate::cli::address::is_peer_configured;
 use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates};
 use crate::commands::error::CommandError;
 use crate::node;
@@ -300,11 +301,7 @@ fn refuse(name: &str, error: &SecretError) -> CommandError {
 
 /// Returns the secret store of the local peer, which is located through the flags, the `PEER_*` variables and cluster.toml.
 pub(super) fn store(place: &SecretLocation) -> Result<SecretStore, CommandError> {
-    let is_named = place.config.is_some()
-        || place.data_dir.is_some()
-        || ["PEER_CONFIG", "PEER_DATA_DIR"]
-            .iter()
-            .any(|name| std::env::var_os(name).is_some());
+    let is_named = place.config.is_some() || place.data_dir.is_some() || is_peer_configured();
     let addressed = std::env::var_os("PEER_ADDRESS")
         .map(PathBuf::from)
         .filter(|folder| !is_named && folder.is_dir());

@@ -1,4 +1,4 @@
-//! Follows a job until it streams: the loop of `submit --wait`.
+//! Follows a job until it streams: the loop of `submit --wait` and `resync --wait`.
 //!
 //! `run` passes in the answer of `submit`. The loop polls the peer every 200 ms and shows `progress`; `verdict` alone decides
 //! when to stop. The job keeps running regardless of how the wait ends.
@@ -36,12 +36,18 @@ enum Verdict {
     Stuck(Faults),
 }
 
-/// Follows the submitted job, and returns the exit code.
+/// Follows the submitted job, prints `summary` if it arrives, and returns the exit code.
 /// With `is_json`, the last status is printed on stdout regardless of the outcome, and any error goes to stderr.
 ///
 /// # Errors
 /// The job is stuck or the wait timed out (exit 1), the user pressed Ctrl-C (130), or the peer is unreachable (3).
-pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, is_json: bool) -> Result<u8, CommandError> {
+pub(crate) fn follow(
+    client: &Client,
+    submitted: &SubmitView,
+    limit: Duration,
+    is_json: bool,
+    summary: impl FnOnce(&StatusView) -> String,
+) -> Result<u8, CommandError> {
     let runtime = command_runtime()?;
     let mut watch = Watch {
         client,
@@ -66,7 +72,7 @@ pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, i
         ));
     }
     outcome?;
-    terminal::print_line(&success_message(&last.view));
+    terminal::print_line(&summary(&last.view));
     Ok(0)
 }
 
@@ -204,7 +210,7 @@ pub(super) fn stall_faults(view: &StatusView) -> Faults {
     Fault::new(ErrorCode::JobNotStreaming, what, format!("{state}{reason}"), "streaming", fix).into()
 }
 
-fn success_message(view: &StatusView) -> String {
+pub(super) fn success_message(view: &StatusView) -> String {
     let rows = view.copy.rows.filter(|_| view.copy.tables.unwrap_or(0) > 0);
     let copied = rows.map(|rows| format!(", {} rows copied", count(rows))).unwrap_or_default();
     let lag = view.lag_ms.map(|ms| format!(", lag {}", duration_ms(ms))).unwrap_or_default();

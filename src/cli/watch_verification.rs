@@ -17,8 +17,8 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::verify::Verify;
 use crate::telemetry::terminal;
 
-const POLL: Duration = Duration::from_millis(300);
-const LINE_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const POLL: Duration = Duration::from_millis(300);
+pub(super) const LINE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to keep waiting while the job has no sink. The limit allows time for another peer to take over the job.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -114,7 +114,7 @@ pub(crate) struct ParsedJob {
 }
 
 impl ParsedJob {
-    fn new(spec: JobSpec) -> Self {
+    pub(crate) fn new(spec: JobSpec) -> Self {
         Self {
             spec,
             reverse: None,

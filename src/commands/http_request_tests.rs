@@ -70,7 +70,10 @@ fn without_local_options(mut command: Command) -> Command {
     match &mut command {
         Command::Submit(submit) => (submit.wait, submit.timeout) = (false, Duration::ZERO),
         Command::Purge(purge) => purge.yes = false,
-        Command::Resync(resync) => resync.yes = false,
+        Command::Resync(resync) => {
+            resync.yes = false;
+            resync.timeout = Duration::ZERO;
+        }
         Command::Elect(elect) => {
             *elect = Elect {
                 name: elect.name.clone(),

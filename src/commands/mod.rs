@@ -132,9 +132,12 @@ impl CommandRunner for PeerHandle {
     fn run(&self, caller: &Caller, mut command: Command) -> ResponseFuture<'_> {
         let peer = self.for_caller(caller);
         Box::pin(async move {
-            let _admitted = match command.job_text() {
-                Some(_) => request_work::admit_job_file(peer.caller()).await,
-                None => None,
+            // Checking or planning a stored job is as expensive as doing so for its file.
+            let is_expensive = command.job_text().is_some() || matches!(command, Command::Check(_) | Command::Plan(_));
+            let _admitted = if is_expensive {
+                request_work::admit_job_file(peer.caller()).await
+            } else {
+                None
             };
             let is_about_text = command.access().needs_job_text();
             let is_change = command.access().is_change();

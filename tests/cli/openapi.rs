@@ -26,10 +26,13 @@ const REQUESTS: &str = r#"
     200 POST /v1/jobs/{job}/verification
     200 GET /v1/jobs/{job}/verification
     200 POST /v1/check?all=true FILE
+    200 POST /v1/jobs/{job}/check
+    200 POST /v1/jobs/{job}/plan
     200 POST /v1/jobs FILE
     200 POST /v1/jobs/{job}/pause
     200 POST /v1/jobs/{job}/set link.rate=10 MB/s
     200 POST /v1/plan FILE
+    200 POST /v1/jobs/{job}/resync {}
     200 GET /v1/jobs/{job}
     200 GET /v1/jobs/{job}/history
     200 GET /v1/overview

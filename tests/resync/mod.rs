@@ -1,6 +1,7 @@
 //! Resynchronization in place: what it writes, what it leaves, and the stops that it ends.
 
 mod backlog;
+mod command;
 mod in_place;
 mod ownership;
 mod pairs;

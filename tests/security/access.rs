@@ -153,6 +153,14 @@ fn operator_can_submit_only_for_permitted_databases_and_tables() {
         assert!(plan.contains("nothing would change"), "{guess}: {plan}");
     }
 
+    // A job's name gives no more access than its file.
+    assert!(ask(&["plan", "shop-1"]).contains("nothing would change"));
+    for command in ["check", "plan", "grants"] {
+        assert!(ask(&[command, "orders"]).contains("PEER2203"), "{command}");
+    }
+    let viewer = String::from_utf8(peer.cli(&["token", "add", "guest", "--role", "viewer"]).stdout).unwrap();
+    assert!(text(&with_token(&http, viewer.trim(), &["check", "orders"])).contains("PEER2202"));
+
     let from_now = job("shop-3", "right", "", "ledger");
     std::fs::write(
         &from_now,

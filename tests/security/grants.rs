@@ -258,3 +258,29 @@ fn stored_password_goes_only_to_a_server_that_its_owner_accepted() {
     }
     dba.cluster.on_target(&[&format!("DROP USER {admin}")]);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn secrets_reach_the_peer_from_any_directory() {
+    let dba = Dba::new("anywhere");
+    dba.write_job("{}", "");
+    let peer = dba.cluster.peers.any();
+    let command = |side: &str| {
+        let mut command = peer_command();
+        command.args(["grants", "job.toml", side]).current_dir(dba.home.path());
+        command.env("HOME", dba.home.path()).env_remove("XDG_CONFIG_HOME");
+        command
+    };
+    let by_port = command("--apply=source")
+        .env("PEER_ADDRESS", peer.run_field("http"))
+        .output()
+        .unwrap();
+    assert!(by_port.status.success(), "{by_port:?}");
+    let by_data_dir = command("--apply=target")
+        .env("PEER_ADDRESS", dba.home.path())
+        .env("PEER_DATA_DIR", peer.data_dir())
+        .output()
+        .unwrap();
+    assert!(by_data_dir.status.success(), "{by_data_dir:?}");
+    dba.run(&["check", "job.toml"]).unwrap();
+}

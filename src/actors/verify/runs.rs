@@ -19,6 +19,7 @@ use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
+use peer_mysql::verify::export;
 use peer_mysql::{credentials, preflight};
 use peer_replication::check::overlap::{Certainty, JobTableInfo};
 use peer_replication::ddl::mask_guard;
@@ -196,20 +197,22 @@ async fn handle_locally(
     let spec = spec_of(record)?;
     credentials::permit(peer.me().connector(), &spec, Task::Sink).map_err(|error| error.fault())?;
     match order {
-        Some(order) => start(peer, job, &spec, order).await.map(Some),
-        None => {
-            let known = peer.verifications().latest(&job);
-            match known {
-                Some(report) => Ok(Some(report)),
-                None => Ok(read_report(
-                    &Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?),
-                    &job,
-                )
-                .await?
-                .map(interrupted)),
-            }
+        Some(order) if order.fetch => {
+            let report = latest_report(peer, &job, &spec).await?;
+            let exported = peer.verifications().take_exported(&job, order.export).unwrap_or_default();
+            Ok(report.map(|report| VerifyReport { exported, ..report }))
         }
+        Some(order) => start(peer, job, &spec, order).await.map(Some),
+        None => latest_report(peer, &job, &spec).await,
     }
+}
+
+async fn latest_report(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> Result<Option<VerifyReport>, Fault> {
+    if let Some(report) = peer.verifications().latest(job) {
+        return Ok(Some(report));
+    }
+    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
+    Ok(read_report(&target, job).await?.map(interrupted))
 }
 
 async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
@@ -268,7 +271,9 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
     let (sender, receiver) = watch::channel(report.clone());
     let stop = CancellationToken::new();
-    peer.verifications().insert(job.clone(), receiver, stop.clone());
+    let (export_writer, export_reader) = report.order.export.map(|_| export::channel()).unzip();
+    peer.verifications()
+        .insert(job.clone(), receiver, stop.clone(), export_reader);
     let query_source = query_source(peer, spec);
     let args = VerifyArgs {
         small_tables: small_tables(&tables, &copy, &report),
@@ -288,6 +293,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
         is_copied_again: recopy_detector(&target, &job, copy),
         await_copy: overlaps_copy.then(|| await_copy(peer, &job)),
         report: sender.clone(),
+        export: export_writer,
     };
     info!(job = %job, tables = report.tables.len(), "comparison started");
     // The differences of a job that does not run include the changes that it has yet to apply.
@@ -485,7 +491,7 @@ pub(super) async fn begin(
     // A table whose resync has begun but not ended is left out of the comparison.
     let begun = target.scope(job).await.map_err(|error| error.fault())?;
     let resync_version = begun.map_or(0, |scope| scope.resync_version());
-    let resumed = before.filter(|before| !before.is_done && before.order == order);
+    let resumed = before.filter(|before| !before.is_done && before.order == order && order.export.is_none());
     let results = tables.iter().map(|table| {
         let name = table.name.to_string();
         let known = resumed
@@ -676,6 +682,7 @@ pub(super) fn streaming_args(
         is_copied_again: recopy_detector(target, job, copy),
         await_copy: None,
         small_tables: Vec::new(),
+        export: None,
         report,
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use peer_mysql::verify::DigesterPool;
+use peer_mysql::verify::export::ExportReader;
 use peer_replication::ids::JobId;
 use peer_replication::verify::VerifyReport;
 use tokio::sync::watch;
@@ -27,6 +28,7 @@ pub struct Verifications {
 struct Comparison {
     report: watch::Receiver<VerifyReport>,
     stop: CancellationToken,
+    export: Option<ExportReader>,
 }
 
 impl Comparison {
@@ -46,8 +48,23 @@ impl Comparison {
 }
 
 impl Verifications {
-    pub(super) fn insert(&self, job: JobId, report: watch::Receiver<VerifyReport>, stop: CancellationToken) {
-        self.reports.lock().insert(job, Comparison { report, stop });
+    pub(super) fn insert(
+        &self,
+        job: JobId,
+        report: watch::Receiver<VerifyReport>,
+        stop: CancellationToken,
+        export: Option<ExportReader>,
+    ) {
+        self.reports.lock().insert(job, Comparison { report, stop, export });
+    }
+
+    /// Removes and returns the buffered text of the job's export with this id.
+    pub(super) fn take_exported(&self, job: &JobId, id: Option<u32>) -> Option<String> {
+        let mut reports = self.reports.lock();
+        let comparison = reports
+            .get_mut(job)
+            .filter(|known| known.report.borrow().order.export == id)?;
+        comparison.export.as_mut().map(ExportReader::take)
     }
 
     /// Forgets the comparison with this report, unless a newer one has replaced it.

@@ -73,6 +73,14 @@ pub struct Verify {
     #[arg(long, conflicts_with_all = ["tables", "sample", "rate", "repair", "limit"])]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub show: bool,
+    /// See [`VerifyRequest::export`].
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export: Option<u32>,
+    /// See [`VerifyRequest::fetch`].
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fetch: bool,
 }
 
 impl Verify {
@@ -87,6 +95,8 @@ impl Verify {
             repair: self.repair,
             limit: self.limit.filter(|limit| *limit != NAMED),
             stop: self.stop,
+            export: self.export.filter(|_| self.repair == Repair::Dry),
+            fetch: self.fetch,
         }
     }
 
@@ -469,6 +479,7 @@ mod tests {
             rows: 1,
             statement: None,
             columns: Vec::new(),
+            values: None,
         };
         let amount = ColumnDifference {
             column: "amount".into(),

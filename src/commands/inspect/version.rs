@@ -25,7 +25,11 @@ impl PeerCommand for Version {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<VersionView, CommandError> {
+        let secrets_dir = std::path::absolute(peer.me().connector().secrets().folder()).ok();
         Ok(VersionView {
+            secrets_dir: secrets_dir
+                .filter(|_| peer.caller().has_role(Role::Admin))
+                .map(|path| path.display().to_string()),
             name: Some(peer.name().to_owned()),
             id: Some(peer.node().0.clone()),
             cluster: Some(peer.me().cluster_name().to_owned()),
@@ -41,6 +45,9 @@ pub struct VersionView {
     pub name: Option<String>,
     pub id: Option<String>,
     pub cluster: Option<String>,
+    /// Where the peer keeps its secrets; absent unless the caller is an admin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secrets_dir: Option<String>,
 }
 
 impl VersionView {
@@ -51,6 +58,7 @@ impl VersionView {
             name: None,
             id: None,
             cluster: None,
+            secrets_dir: None,
         }
     }
 }

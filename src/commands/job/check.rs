@@ -20,16 +20,19 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::commands::arguments::{JobText, ParsedJob, note_lines};
-use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::authorization::Access;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
+use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::job::plan::update_recheck;
 use crate::commands::job_change::live_job;
 use crate::commands::text::{wrapped, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 
 const HELP: &str = "\
-Example: peer check orders.toml
+Examples: peer check orders.toml        peer check orders
+
+An argument that contains a dot or a slash, or is `-`, is read as a file.
 
 Each database is checked by a peer that can reach it. Problems that prevent the
 job from running (`FAIL`) are listed first, then risks (`warn`), each with the
@@ -51,8 +54,10 @@ const DEEP_MARGIN: usize = 26;
 #[command(after_help = HELP)]
 #[serde(deny_unknown_fields)]
 pub struct CheckJob {
-    #[command(flatten)]
-    pub file: JobText,
+    /// Name of a job, or a job file; - reads standard input. In the shell, type <<EOF, then the text, then a line EOF
+    #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
+    #[serde(flatten)]
+    pub job: JobOrText,
     /// Also list the checks that passed
     #[arg(long)]
     #[serde(default)]
@@ -62,19 +67,22 @@ pub struct CheckJob {
 impl PeerCommand for CheckJob {
     type Answer = CheckView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/check").text_body("file").query()];
+    const ROUTES: &'static [Route] = &[
+        Route::post("/v1/jobs/{job}/check").query(),
+        Route::post("/v1/check").text_body("text").query(),
+    ];
     const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::probe(Role::Operator, AccessScope::Text)
+        Access::probe(Role::Operator, self.job.access_scope())
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
-        Some(&mut self.file)
+        self.job.text_mut()
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<CheckView, CommandError> {
-        let ParsedJob { spec, reverse, notes } = self.file.parse().await?;
+        let ParsedJob { spec, reverse, notes } = self.job.parse(peer).await?;
         let of_reverse = reverse.as_ref().map(|reverse| async move {
             let mut lines = check_spec(peer, reverse).await.0;
             lines.iter_mut().for_each(|line| name_job(&mut line.finding.object, reverse));
@@ -173,7 +181,7 @@ impl ResponseText for CheckView {
             let _ = writeln!(text, "ok    {} of the {side}{by}", summary_line(part.len()));
         }
         if !fine.is_empty() {
-            text.push_str("`peer check FILE --all` also lists the checks that passed\n");
+            text.push_str("`--all` also lists the checks that passed\n");
         }
         text
     }

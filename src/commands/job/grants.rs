@@ -5,17 +5,15 @@ use std::fmt::Write;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
-use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::{JobText, job_name};
+use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::live_job;
-use crate::commands::target::parse_stored_spec;
+use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::{PeerCommand, ResponseText};
 
 const HELP: &str = "\
@@ -63,25 +61,6 @@ pub struct PrintGrants {
     pub trust_server: Vec<String>,
 }
 
-/// The argument of `grants`: the name of an existing job, or the text of a job file that need not have been submitted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JobOrText {
-    #[serde(rename = "job")]
-    Name(JobName),
-    #[serde(rename = "text")]
-    Text(JobText),
-}
-
-impl JobOrText {
-    fn from_argument(word: &str) -> Result<Self, CommandError> {
-        // A job name cannot contain these characters, so the word refers to a file or to standard input.
-        if word == "-" || word.contains(['.', '/', '<']) {
-            return Ok(Self::Text(JobText::from_argument(word)));
-        }
-        job_name(word).map(Self::Name)
-    }
-}
-
 impl PeerCommand for PrintGrants {
     type Answer = GrantsView;
 
@@ -99,10 +78,7 @@ impl PeerCommand for PrintGrants {
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
-        match &mut self.job {
-            JobOrText::Name(_) => None,
-            JobOrText::Text(text) => Some(text),
-        }
+        self.job.text_mut()
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {
@@ -118,10 +94,7 @@ impl PeerCommand for PrintGrants {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<GrantsView, CommandError> {
-        let spec = match self.job {
-            JobOrText::Text(text) => text.parse().await?.single("`grants`")?,
-            JobOrText::Name(name) => parse_stored_spec(&*live_job(peer, &name)?)?,
-        };
+        let spec = self.job.parse(peer).await?.single("`grants`")?;
         // Reject names with control characters. In the printed SQL, a line break in a name could end a comment or a `mysql`
         // client command, and inject a statement.
         let printed = serde_json::to_value(JobGrants::new(&spec)).unwrap_or_default();

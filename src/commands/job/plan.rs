@@ -30,16 +30,20 @@ use crate::actors::requests::check::check_job;
 use crate::actors::requests::job_overlap::overlap_findings;
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::{JobText, ParsedJob};
-use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::authorization::Access;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
+use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 
 const HELP: &str = "\
-Example: peer plan orders.toml
+Examples: peer plan orders.toml        peer plan orders
+
+An argument that contains a dot or a slash, or is `-`, is read as a file.
+With a job's name, the plan shows that job's current tables and placement.
 
 Each change has one of these effects:
   - It applies immediately (live).
@@ -66,26 +70,31 @@ const DIGEST_DIGITS: usize = 12;
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
 pub struct Plan {
-    #[command(flatten)]
-    pub file: JobText,
+    /// Name of a job, or a job file; - reads standard input. In the shell, type <<EOF, then the text, then a line EOF
+    #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
+    #[serde(flatten)]
+    pub job: JobOrText,
 }
 
 impl PeerCommand for Plan {
     type Answer = PlanView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/plan").text_body("file").lenient()];
+    const ROUTES: &'static [Route] = &[
+        Route::post("/v1/jobs/{job}/plan").lenient(),
+        Route::post("/v1/plan").text_body("text").lenient(),
+    ];
     const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
 
     fn access(&self) -> Access<'_> {
-        Access::probe(Role::Viewer, AccessScope::Text)
+        Access::probe(Role::Viewer, self.job.access_scope())
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
-        Some(&mut self.file)
+        self.job.text_mut()
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PlanView, CommandError> {
-        let ParsedJob { spec, reverse, .. } = self.file.parse().await?;
+        let ParsedJob { spec, reverse, .. } = self.job.parse(peer).await?;
         let reverse = OptionFuture::from(reverse.as_ref().map(|reverse| plan_job(peer, reverse)));
         let (plan, reverse) = tokio::join!(plan_job(peer, &spec), reverse);
         Ok(PlanView {

@@ -3,6 +3,9 @@
 //! The request is stored as a new version of the job's text, so that it reaches whichever peer runs the sink. The target records
 //! which requests it has completed (`peer_replication::scope::job_scope`).
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
@@ -16,8 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
-use crate::commands::PeerCommand;
-use crate::commands::arguments::{job_name, parse_field, table_name};
+use crate::commands::arguments::{duration, job_name, parse_field, table_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -25,9 +27,10 @@ use crate::commands::inspect::verify::Verify;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::live_job;
 use crate::commands::target::parse_stored_spec;
+use crate::commands::{PeerCommand, ResponseText};
 
 const HELP: &str = "\
-Example: peer resync orders --table shop.items --yes
+Example: peer resync orders --table shop.items --yes --wait
 Only rows that differ are sent and written. The tables stay readable and keep
 receiving changes; `peer status` shows the progress. Rows and columns that the
 job does not own are left as they are. Without --table, a job that cannot
@@ -56,6 +59,18 @@ pub struct Resync {
     #[arg(long)]
     #[serde(skip)]
     pub dry_run: bool,
+    /// With --dry-run, write every row that would change to this new file, as JSON lines
+    #[arg(long, value_name = "FILE", requires = "dry_run", conflicts_with = "wait")]
+    #[serde(skip)]
+    pub output: Option<PathBuf>,
+    /// Show the progress until the end, and then a summary
+    #[arg(long, conflicts_with = "dry_run")]
+    #[serde(skip)]
+    pub wait: bool,
+    /// Maximum time to wait; the resynchronization continues after a timeout
+    #[arg(long, default_value = "10m", value_parser = duration, requires = "wait", value_name = "TIME")]
+    #[serde(skip)]
+    pub timeout: Duration,
     /// Do not ask for confirmation; required in the shell
     #[arg(long)]
     #[serde(skip)]
@@ -106,7 +121,7 @@ fn read_tables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TableNa
 }
 
 impl PeerCommand for Resync {
-    type Answer = SubmitView;
+    type Answer = ResyncView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resync").json()];
 
@@ -124,6 +139,14 @@ impl PeerCommand for Resync {
                 fix,
             ));
         }
+        if self.wait {
+            return Err(CommandError::usage(
+                "`resync`",
+                "`--wait` in the shell",
+                "the command line",
+                "omit `--wait`",
+            ));
+        }
         if self.yes {
             return Ok(());
         }
@@ -135,14 +158,58 @@ impl PeerCommand for Resync {
         ))
     }
 
-    async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
+    async fn run(self, peer: &PeerHandle) -> Result<ResyncView, CommandError> {
         let record = live_job(peer, &self.job)?;
         let spec = parse_stored_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
         faults.extend(self.wins.is_none().then(|| winner_required(&spec)).flatten());
         faults.extend(reverse_job_fault(peer, &spec).await);
         Faults(faults).or(()).map_err(CommandError::invalid)?;
-        next_version(peer, &self.job, JobTableChange::Resync(self.tables)).await
+        Ok(ResyncView {
+            tables: self.tables.iter().map(ToString::to_string).collect(),
+            needs_resume: record
+                .holds
+                .values()
+                .any(|hold| hold.kind.is_manual() && hold.cause.is_none()),
+            job: next_version(peer, &self.job, JobTableChange::Resync(self.tables)).await?,
+        })
+    }
+}
+
+/// Answer of `resync`: the request is stored, but not yet carried out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResyncView {
+    /// The version of the job that carries the request.
+    #[serde(flatten)]
+    pub job: SubmitView,
+    /// By `schema.table` on the source; empty for all tables.
+    #[serde(default)]
+    pub tables: Vec<String>,
+    /// An operator has paused or stopped the job, so nothing happens until `peer resume`.
+    #[serde(default)]
+    pub needs_resume: bool,
+}
+
+impl ResyncView {
+    pub(crate) fn headline(&self) -> String {
+        let tables = if self.tables.is_empty() {
+            "all tables".to_owned()
+        } else {
+            self.tables.join(", ")
+        };
+        format!("{} will resynchronize {tables}.", self.job.name)
+    }
+}
+
+impl ResponseText for ResyncView {
+    fn text(&self, _: u16) -> String {
+        let name = &self.job.name;
+        let next_step = if self.needs_resume {
+            format!("The job is not running. To begin, run `peer resume {name}`.")
+        } else {
+            format!("To follow the progress, run `peer status {name} --watch`.")
+        };
+        format!("{}\n{next_step}\n", self.headline())
     }
 }
 

@@ -19,8 +19,10 @@ use peer::commands::inspect::status::StatusView;
 use peer::commands::inspect::verify::VerifyView;
 use peer::commands::inspect::version::VersionView;
 use peer::commands::job::check::CheckView;
-use peer::commands::job::grants::{GrantsView, JobOrText};
+use peer::commands::job::grants::GrantsView;
+use peer::commands::job::job_or_text::JobOrText;
 use peer::commands::job::plan::{DifferenceView, PlanResult, PlanView, TableDigestView};
+use peer::commands::job::resync::ResyncView;
 use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
 use peer::commands::placement::{PlacementSummaryView, PlacementView};
@@ -307,14 +309,18 @@ impl ScriptedCluster {
                 CommandResponse::Set(known(&set.job, next_version())?)
             }
             Command::Revert(revert) => CommandResponse::Revert(known(&revert.job, next_version())?),
-            Command::Resync(resync) => CommandResponse::Resync(known(&resync.job, next_version())?),
+            Command::Resync(resync) => CommandResponse::Resync(ResyncView {
+                job: known(&resync.job, next_version())?,
+                tables: Vec::new(),
+                needs_resume: false,
+            }),
             Command::History(history) => CommandResponse::History(known(&history.job, history_of_orders())?),
             Command::Conflicts(conflicts) => CommandResponse::Conflicts(known(&conflicts.job, conflicts_of_orders())?),
             Command::Verify(verify) => CommandResponse::Verify(known(&verify.job, VerifyView::new("orders".to_owned(), None))?),
-            Command::Plan(plan) => CommandResponse::Plan(planned(&readable(&plan.file)?.text)),
+            Command::Plan(plan) => CommandResponse::Plan(planned(job_text(&plan.job)?)),
             Command::Check(check) => CommandResponse::Check(CheckView {
                 all: check.all,
-                ..checked(&readable(&check.file)?.text)
+                ..checked(job_text(&check.job)?)
             }),
             Command::Grants(grants) => CommandResponse::Grants(granted(&grants.job)?),
             Command::Pause(pause) => CommandResponse::Pause(change(&pause.job, "pause", Some(Desired::Pause))?),
@@ -355,6 +361,7 @@ impl ScriptedCluster {
                 name: Some("sh-1".to_owned()),
                 id: Some("id-of-sh-1".to_owned()),
                 cluster: Some("default".to_owned()),
+                secrets_dir: None,
             }),
         })
     }
@@ -506,6 +513,13 @@ fn checked(text: &str) -> CheckView {
     }
     checks.0.push(remark());
     CheckView::new("orders", "sh-1", checks)
+}
+
+fn job_text(job: &JobOrText) -> Result<&str, CommandError> {
+    match job {
+        JobOrText::Text(file) => Ok(&readable(file)?.text),
+        JobOrText::Name(name) => known(name, ""),
+    }
 }
 
 fn granted(job: &JobOrText) -> Result<GrantsView, CommandError> {

@@ -189,7 +189,12 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     if !causes.is_empty() && (tables.is_empty() || !causes.contains(&ErrorCode::DdlPaused)) {
         record = restart(&record, actor)?;
     }
-    Ok(replace(record, spec, actor, "resync", &tables.iter().join(", ")))
+    let note = if tables.is_empty() {
+        "all tables".to_owned()
+    } else {
+        tables.iter().join(", ")
+    };
+    Ok(replace(record, spec, actor, "resync", &note))
 }
 
 /// Applies `settings` to the effective spec and writes a new version. Fails while concurrent versions differ in what they

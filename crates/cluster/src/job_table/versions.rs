@@ -10,7 +10,7 @@ use peer_replication::job::spec_diff::differences;
 use peer_replication::serialization::canonical_json;
 use serde_json::Value;
 
-use crate::job_table::merge::effective_spec;
+use crate::job_table::merge::{RESYNCS, effective_spec};
 use crate::job_table::record::{Dot, HistoryEntry, JobRecord, PastSpec, SpecEntry};
 
 /// Maximum size of a replaced spec that is kept for `revert`, enough for about 400 tables. The limit is needed because a job's
@@ -110,11 +110,13 @@ pub fn explain_events<'a>(record: &'a JobRecord) -> Vec<ExplainedEvent<'a>> {
     record.history.iter().map(explain).collect()
 }
 
-/// Returns the differences between a spec and the previous version.
+/// Returns the differences between a spec and the previous version; `None` if it only requests a resync.
 fn changes(record: &JobRecord, written: &RetainedSpec<'_>) -> Option<Vec<String>> {
     let before = retained_specs(record).filter(|other| other.version + 1 == written.version);
     let before = before.max_by_key(|other| (other.at, other.dot))?;
-    Some(differences(before.spec, written.spec))
+    let changes = differences(before.spec, written.spec);
+    let is_resync = changes.is_empty() && before.spec[RESYNCS] != written.spec[RESYNCS];
+    (!is_resync).then_some(changes)
 }
 
 #[derive(Clone, Debug, PartialEq)]

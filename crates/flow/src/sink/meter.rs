@@ -129,6 +129,8 @@ impl SinkMeter {
         self.feed.set_start(&state.applied);
         if state.is_started {
             self.feed.set_copy(&progress.copy);
+            // Without their scope, the tables of an earlier copy would pass for the result of a pending resync.
+            state.status.scope = progress.scope.as_deref().map(JobScope::digest).unwrap_or_default();
         }
         state.durable = progress.executed.clone();
         state.durable_seq = progress.seq;
@@ -588,6 +590,19 @@ mod tests {
             is_done: true,
             ..open(rows)
         }
+    }
+
+    #[test]
+    fn p9_new_sink_reports_the_scope_of_the_stored_copy() {
+        let scope = JobScope::new(vec![orders()], Default::default(), Default::default());
+        let progress = Progress {
+            seq: Seq(1),
+            scope: Some(scope.clone().into()),
+            ..Progress::default()
+        };
+        let meter = SinkMeter::default();
+        meter.acquired(Epoch(2), &progress);
+        assert_eq!(meter.status().scope, scope.digest());
     }
 
     fn commit(meter: &SinkMeter, last: u64, rows: u64) {

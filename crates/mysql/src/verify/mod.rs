@@ -3,6 +3,7 @@
 
 pub mod comparison;
 mod digester_pool;
+pub mod export;
 mod limits;
 mod projected_rows;
 mod row_digest;

@@ -56,6 +56,10 @@ impl RepairSql {
         })
     }
 
+    pub(crate) fn table(&self) -> &GroupTable {
+        self.0.table()
+    }
+
     pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
         match (source, target) {
             (Some(source), Some(target)) => row_display::differences(self.0.table(), source, target),

@@ -91,7 +91,7 @@ impl ConflictKind {
 
 /// A row for display, with its columns in order. NULL is null, integers are numbers, binary values are `0x…`, and everything else
 /// is text. Long values are truncated and marked as such.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RowDisplay(pub Vec<(String, Value)>);
 
 impl Serialize for RowDisplay {

@@ -30,9 +30,13 @@ pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference
     differences
 }
 
-/// Returns one line per differing field, `link.rate: 0 -> 3 MB/s`.
+/// Returns one line per differing field, `link.rate: 0 -> 3 MB/s`. Resync requests are omitted, because no job file has them.
 pub fn differences(old: &Value, new: &Value) -> Vec<String> {
-    let mut found: Vec<String> = field_differences(old, new).into_iter().map(|field| field.text).collect();
+    let mut found: Vec<String> = field_differences(old, new)
+        .into_iter()
+        .filter(|field| !is_below(&field.path, "resyncs"))
+        .map(|field| field.text)
+        .collect();
     let more = found.len().saturating_sub(DIFFERENCES_MAX);
     found.truncate(DIFFERENCES_MAX);
     if more > 0 {

@@ -5,6 +5,7 @@ use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::apply::RowDisplay;
 use crate::diagnostic::redactable::Redactable;
 use crate::serialization::default_value::is_default;
 use crate::verify::outline::OutlineComparison;
@@ -48,6 +49,12 @@ pub struct VerifyRequest {
     /// Stops the running verification instead of starting one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
+    /// Identifies the caller that receives every differing row. The verification runs only as fast as that caller fetches them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export: Option<u32>,
+    /// Fetches the next part of `export` instead of starting a verification.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fetch: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +91,9 @@ pub struct VerifyReport {
     /// Total characters of the listed rows.
     #[serde(skip_serializing_if = "is_default")]
     pub named_chars: usize,
+    /// In the answer to [`VerifyRequest::fetch`], the next part of the export's JSON lines. It may end within a line.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub exported: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +105,12 @@ pub struct TableResult {
     pub rows: u64,
     /// The number of differing rows, including rows that have since been repaired.
     pub differences: u64,
+    /// How many of the differing rows only the source has.
+    #[serde(skip_serializing_if = "is_default")]
+    pub missing: u64,
+    /// How many of the differing rows only the target has.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extra: u64,
     pub repaired: u64,
     /// Rows that changed so often that they could not be compared.
     pub unsettled: u64,
@@ -141,6 +157,9 @@ pub struct ListedDifference {
     /// The differing columns, if the row exists on both sides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<ColumnDifference>,
+    /// The leading columns of a row that only one side has. Set for the first [`NAMED`] rows of a table with [`Repair::Dry`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<RowDisplay>,
 }
 
 /// A column that differs, with its values as `peer conflicts` shows them.
@@ -172,7 +191,9 @@ impl ListedDifference {
             let values = [&found.source, &found.target].map(|value| value.as_str().map_or(20, str::len));
             found.column.len() + values[0] + values[1] + 40
         });
-        self.key.len() + self.statement.as_ref().map_or(0, String::len) + columns.sum::<usize>() + 60
+        let values = self.values.iter().flat_map(|row| &row.0);
+        let values = values.map(|(column, value)| column.len() + value.as_str().map_or(20, str::len) + 6);
+        self.key.len() + self.statement.as_ref().map_or(0, String::len) + columns.chain(values).sum::<usize>() + 60
     }
 }
 
@@ -190,8 +211,17 @@ impl VerifyReport {
     }
 
     /// Counts a table's differing rows, and lists them if there is room.
-    pub fn add(&mut self, table: usize, difference: ListedDifference) {
-        self.tables[table].differences += difference.rows;
+    pub fn add(&mut self, table: usize, mut difference: ListedDifference) {
+        let result = &mut self.tables[table];
+        result.differences += difference.rows;
+        match difference.kind {
+            DifferenceKind::Missing => result.missing += difference.rows,
+            DifferenceKind::Extra => result.extra += difference.rows,
+            DifferenceKind::Different => {}
+        }
+        if result.named.len() >= NAMED {
+            difference.values = None;
+        }
         if self.remaining_capacity(table) > 0 {
             self.named_chars += difference.chars();
             self.tables[table].named.push(difference);

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use data_encoding::HEXLOWER;
 use peer_flow::error::FlowError;
+use peer_replication::apply::RowDisplay;
 use peer_replication::diagnostic::Disposition;
 use peer_replication::verify::{
     ColumnDifference, DifferenceKind, KEYS_MAX, ListedDifference, Repair, RowDifference, RowsRequest, RowsResponse,
@@ -18,8 +19,10 @@ use peer_schema::row::{Key, Row, RowLayout, Value};
 use peer_schema::table::{Column, TableSchema};
 
 use crate::error::Error;
+use crate::sink::conflicts::row_display;
 use crate::source::chunks::key_literal;
 use crate::verify::comparison::{ComparedSide, TableComparison};
+use crate::verify::export::{ExportedRow, ExportedValues};
 use crate::verify::row_repair::RepairSql;
 
 /// Maximum bytes of differing rows that are read from one side at once.
@@ -45,6 +48,9 @@ struct RowOutcome {
     columns: Vec<ColumnDifference>,
     /// The SQL that repairs the row, or the reason why there is none. `None` if it was not requested.
     statement: Option<String>,
+    /// The leading columns, if only one side has the row.
+    excerpt: Option<RowDisplay>,
+    exported: Option<ExportedValues>,
 }
 
 /// A row on one side (`None` if it does not exist), or the reason why it cannot be read.
@@ -81,24 +87,39 @@ impl TableComparison<'_> {
             (report.order.repair, report.remaining_capacity(self.at))
         };
         // If the report has no room to list more rows, they are only counted, so their contents need not be read, unless
-        // JSON text may differ in spelling alone.
-        let outcomes = if room == 0 && !self.target.digester().has_json_text() {
+        // they are exported or JSON text may differ in spelling alone.
+        let outcomes = if room == 0 && self.args.export.is_none() && !self.target.digester().has_json_text() {
             vec![Some(RowOutcome::default()); differences.len()]
         } else {
             self.outcomes(&differences[..differences.len().min(KEYS_MAX)], repair).await?
         };
         self.abort_if_recopied().await?;
         let settled = outcomes.len();
+        let mut exported = Vec::new();
         for (found, outcome) in differences.iter().zip(outcomes) {
             let Some(outcome) = outcome else { continue };
             let exists = !outcome.columns.is_empty();
-            self.add(ListedDifference {
+            let difference = ListedDifference {
                 key: found.key.as_ref().map_or_else(String::new, |key| key_text(&self.table, key)),
                 kind: if exists { DifferenceKind::Different } else { found.kind },
                 rows: found.count,
                 statement: outcome.statement.filter(|sql| !sql.is_empty()),
                 columns: outcome.columns,
-            });
+                values: outcome.excerpt,
+            };
+            if let Some(values) = outcome.exported {
+                exported.push(ExportedRow {
+                    table: self.table.name.to_string(),
+                    key: difference.key.clone(),
+                    kind: difference.kind,
+                    rows: difference.rows,
+                    values,
+                });
+            }
+            self.add(difference);
+        }
+        if let Some(export) = &self.args.export {
+            export.write(&exported).await?;
         }
         Ok(settled)
     }
@@ -113,11 +134,16 @@ impl TableComparison<'_> {
             self.differing_counts(differences).await?
         };
         let sql = RepairSql::new(self.table.on_target().into_owned(), self.target.digester().flavor());
+        let is_exported = self.args.export.is_some();
         let outcome = |row: Result<DifferingRow, SkipReason>| match row {
-            Ok(row) => describe_row(&sql, &row, repair).map(Some),
+            Ok(row) => describe_row(&sql, &row, repair, is_exported).map(Some),
             Err(SkipReason::OtherHalf | SkipReason::SameValues) => Ok(None),
             Err(SkipReason::Unreadable(reason)) => Ok(Some(RowOutcome {
                 statement: (repair != Repair::No).then(|| format!("-- not shown: {reason}")),
+                exported: is_exported.then(|| ExportedValues {
+                    error: Some(reason),
+                    ..ExportedValues::default()
+                }),
                 ..RowOutcome::default()
             })),
         };
@@ -237,7 +263,7 @@ impl TableComparison<'_> {
 }
 
 /// Builds the report entry for a differing row.
-fn describe_row(sql: &RepairSql, row: &DifferingRow, repair: Repair) -> Result<RowOutcome, Error> {
+fn describe_row(sql: &RepairSql, row: &DifferingRow, repair: Repair, is_exported: bool) -> Result<RowOutcome, Error> {
     let pair = (row.target.as_ref(), row.source.as_ref());
     let statement = match (row.copies, repair) {
         (_, Repair::No) => None,
@@ -251,7 +277,20 @@ fn describe_row(sql: &RepairSql, row: &DifferingRow, repair: Repair) -> Result<R
             })
         }
     };
+    let unmatched = match row.copies {
+        None => row.source.as_ref().xor(row.target.as_ref()),
+        Some(_) => row.source.as_ref().or(row.target.as_ref()),
+    };
+    let in_full = |row: &Row| row_display::in_full(sql.table(), row);
     Ok(RowOutcome {
+        excerpt: unmatched
+            .filter(|_| repair == Repair::Dry)
+            .map(|row| row_display::excerpt(sql.table(), row)),
+        exported: is_exported.then(|| ExportedValues {
+            source: row.source.as_ref().map(in_full),
+            target: row.target.as_ref().map(in_full),
+            error: None,
+        }),
         columns: match row.copies {
             None => sql.differences(pair),
             Some(_) => Vec::new(),
@@ -312,7 +351,9 @@ pub fn key_text(table: &TableSchema, key: &Key) -> String {
     let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
     let one = |(column, bytes): (&Column, &Vec<u8>)| {
         let text = match Value::decode(&column.kind, bytes) {
-            Ok(Value::Text(text)) => std::str::from_utf8(text).ok().map(|text| format!("'{text}'")),
+            Ok(Value::Text(text)) => row_display::decode_text(column, text)
+                .or_else(|| std::str::from_utf8(text).ok().map(Into::into))
+                .map(|text| format!("'{text}'")),
             _ => None,
         };
         let literal = || {

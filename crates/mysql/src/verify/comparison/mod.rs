@@ -26,7 +26,7 @@ use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::redactable;
 use peer_replication::stream::TransactionSet;
 use peer_replication::verify::{
-    DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, RowDifference, RowDigest, RowsRequest, RowsResponse,
+    DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, Repair, RowDifference, RowDigest, RowsRequest, RowsResponse,
     Suspects, TableResult, VerifyReport, outline,
 };
 use peer_schema::row::Key;
@@ -40,6 +40,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::connector::Database;
 use crate::error::Error;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
+use crate::verify::export::ExportWriter;
 use crate::verify::limits::too_many_differences;
 
 /// Rows per digested range. One range takes a server thread some tens of milliseconds.
@@ -122,6 +123,8 @@ pub struct VerifyArgs {
     pub small_tables: Vec<usize>,
     /// The results so far, and the position at which to resume.
     pub report: watch::Sender<VerifyReport>,
+    /// Receives every differing row, if the caller has asked for that.
+    pub export: Option<ExportWriter>,
 }
 
 /// Compares all tables, and records the results in the report.
@@ -142,7 +145,11 @@ pub fn run(args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
         let batches = stream::iter(batches).map(Ok);
         batches
             .try_for_each_concurrent(at_once, |batch| compare_batch(&args, batch))
-            .await
+            .await?;
+        if let Some(export) = &args.export {
+            export.flush().await?;
+        }
+        Ok(())
     })
 }
 
@@ -579,6 +586,8 @@ impl<'a> TableComparison<'a> {
         let answers = self.query_all(ranges.iter().map(parts).collect()).await?;
         self.await_applied(&executed(&answers)).await?;
         let mut parts = DifferingParts::default();
+        // A preview names the rows that would be deleted, however many there are.
+        let is_preview = self.args.report.borrow().order.repair == Repair::Dry;
         for (range, answer) in ranges.into_iter().zip(answers) {
             let mut low = range.low;
             for part in answer.ranges {
@@ -599,6 +608,8 @@ impl<'a> TableComparison<'a> {
                         part_rows: PART_ROWS,
                         rechecks: range.rechecks + u32::from(has_grown),
                     });
+                } else if is_preview {
+                    parts.small.extend(self.split_on_target(before, high).await?);
                 } else {
                     self.abort_if_recopied().await?;
                     self.add(ListedDifference {
@@ -607,11 +618,30 @@ impl<'a> TableComparison<'a> {
                         rows: found.rows.saturating_sub(expected.rows),
                         statement: None,
                         columns: Vec::new(),
+                        values: None,
                     });
                 }
             }
         }
         Ok(parts)
+    }
+
+    /// Divides a range that has far more rows on the target into parts that can be compared row by row.
+    async fn split_on_target(&mut self, mut low: Option<Key>, high: Option<Key>) -> Result<Vec<RowsRequest>, FlowError> {
+        let question = RowsRequest::Ranges {
+            low: low.clone(),
+            high,
+            rows: PART_ROWS,
+            ranges: u32::MAX,
+            one_of: 1,
+            first: 0,
+        };
+        let ranges = self.target.digester().answer(&question).await?.ranges;
+        let parts = ranges.into_iter().map(|range| RowsRequest::Rows {
+            low: std::mem::replace(&mut low, range.high.clone()),
+            high: range.high,
+        });
+        Ok(parts.collect())
     }
 
     /// Queries both sides until each suspected difference in a row or bucket is confirmed or dismissed.

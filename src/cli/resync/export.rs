@@ -1,0 +1,124 @@
+//! `peer resync --dry-run --output FILE`: writes every differing row to a file while the comparison runs.
+//!
+//! The peer sends each part only once, so a failed request is not repeated. The file is removed instead, because an operator may rely
+//! on it as the last copy of these rows.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{ErrorCode, Fault};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::cli::client::Client;
+use crate::cli::poll::until_interrupted;
+use crate::cli::runtime::command_runtime;
+use crate::cli::watch_verification::{LINE_INTERVAL, POLL};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::inspect::verify::{Verify, VerifyView};
+use crate::commands::text::plural;
+use crate::telemetry::terminal;
+
+/// Runs the comparison to its end. Only the caller can read the new file.
+pub(super) fn run(client: &Client, mut verify: Verify, path: &Path) -> Result<VerifyView, CommandError> {
+    verify.export = Some(rand::random());
+    let runtime = command_runtime()?;
+    let created = File::options().write(true).create_new(true).mode(0o600).open(path);
+    let file = created.map_err(|error| unwritable(path, &error))?;
+    let outcome = client.run(&verify).and_then(|_| {
+        let interrupted = || {
+            CommandError::new(
+                CommandErrorKind::Interrupted,
+                incomplete(path, "interrupted by Ctrl-C".into()),
+            )
+        };
+        runtime
+            .block_on(until_interrupted(download(client, &verify, file, path)))
+            .unwrap_or_else(|| Err(interrupted()))
+            .inspect_err(|_| stop_comparison(client, &verify))
+    });
+    outcome.inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+async fn download(client: &Client, verify: &Verify, mut file: File, path: &Path) -> Result<VerifyView, CommandError> {
+    let fetch = Verify {
+        fetch: true,
+        ..verify.clone()
+    };
+    let mut line_at = Instant::now();
+    loop {
+        let (_, mut view) = client.fetch(&fetch).await?;
+        let Some(report) = view.report.as_mut().filter(|report| report.order.export == verify.export) else {
+            return Err(CommandError::failed(incomplete(
+                path,
+                "the comparison is no longer running".into(),
+            )));
+        };
+        if let Some(reason) = report.reason.take() {
+            return Err(CommandError::failed(incomplete(path, reason)));
+        }
+        let text = std::mem::take(&mut report.exported);
+        file.write_all(text.as_bytes()).map_err(|error| unwritable(path, &error))?;
+        if report.is_done {
+            file.sync_all().map_err(|error| unwritable(path, &error))?;
+            warn_of_missing_values(path).map_err(|error| unwritable(path, &error))?;
+            return Ok(view);
+        }
+        if line_at.elapsed() >= LINE_INTERVAL {
+            terminal::eprint_line(&view.progress());
+            line_at = Instant::now();
+        }
+        if text.is_empty() {
+            sleep(POLL).await;
+        }
+    }
+}
+
+/// A comparison cannot read a row that is too large for a message between peers, so the file has only that row's key.
+fn warn_of_missing_values(path: &Path) -> io::Result<()> {
+    let mut unread = 0;
+    for row in serde_json::Deserializer::from_reader(BufReader::new(File::open(path)?)).into_iter::<Value>() {
+        let row = row?;
+        unread += u64::from(row["source"].is_null() && row["target"].is_null());
+    }
+    if unread > 0 {
+        terminal::eprint_line(&format!(
+            "Warning: the file lacks the values of {} that could not be read; see its `error` fields.",
+            plural(unread, "row")
+        ));
+    }
+    Ok(())
+}
+
+/// Stops the export's comparison, but no other. Errors are ignored, because it also ends by itself when nobody fetches its rows.
+fn stop_comparison(client: &Client, verify: &Verify) {
+    if let Ok(view) = client.run(&verify.poll_command())
+        && view.report.is_some_and(|report| report.order.export == verify.export)
+    {
+        drop(client.run(&verify.stop_command()));
+    }
+}
+
+fn incomplete(path: &Path, reason: Redactable) -> Fault {
+    let object = format!("export to `{}`", path.display());
+    Fault::new(
+        ErrorCode::VerifyWaitAborted,
+        object,
+        reason,
+        "a finished comparison",
+        "run the command again",
+    )
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> CommandError {
+    let object = format!("file `{}`", path.display());
+    CommandError::local(
+        &object,
+        &error.to_string(),
+        "a new file in a writable directory",
+        "pass another path to --output",
+    )
+}
