@@ -189,7 +189,7 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
 fn write_run_file(config: &Config, run_file: &RunFile) -> Result<(), CommandError> {
     run_file
         .write(&config.data_dir)
-        .map_err(|error| CommandError::failed(error.fault()))
+        .map_err(|error| CommandError::failed(error.diagnostic()))
 }
 
 enum End {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use peer_cluster::membership::member::require_link;
 use peer_flow::disk::StoreError;
 use peer_flow::join::unwrap_join;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::NodeId;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
@@ -70,11 +70,11 @@ impl Drain {
     ///
     /// # Errors
     /// The disk write failed. The state is unchanged.
-    pub async fn set(&self, is_draining: bool) -> Result<bool, Fault> {
+    pub async fn set(&self, is_draining: bool) -> Result<bool, Diagnostic> {
         let _change = self.change.lock().await;
         let store = Arc::clone(&self.store);
         let stored = spawn_blocking(move || store.set_draining(is_draining)).await;
-        let is_changed = unwrap_join(stored).map_err(|error| error.fault())?;
+        let is_changed = unwrap_join(stored).map_err(|error| error.diagnostic())?;
         // A peer that is leaving permanently keeps draining, even after `peer node undrain`.
         let is_leaving = *self.leaving.borrow() == Some(Departure::Permanent);
         self.me.publish(&Fact::Draining(is_draining || is_leaving));
@@ -101,7 +101,7 @@ impl Drain {
     /// # Errors
     /// Fails if the peer rejects the request, in which case nothing changed. Also fails if the peer does not respond, in which
     /// case the outcome is unknown.
-    pub async fn set_on_peer(&self, peer: &NodeId, is_draining: bool) -> Result<bool, Fault> {
+    pub async fn set_on_peer(&self, peer: &NodeId, is_draining: bool) -> Result<bool, Diagnostic> {
         if self.me.is_self(peer) {
             return self.set(is_draining).await;
         }
@@ -112,7 +112,7 @@ impl Drain {
     ///
     /// # Errors
     /// The peer did not respond, so the outcome is unknown.
-    pub async fn leave_on_peer(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Fault> {
+    pub async fn leave_on_peer(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Diagnostic> {
         if self.me.is_self(peer) {
             return Ok(self.leave(Departure::of(is_restart)));
         }
@@ -120,10 +120,10 @@ impl Drain {
     }
 
     /// Sends a drain, undrain or leave request to another peer. Returns false if that peer was already in the requested state.
-    async fn send_request(&self, peer: &NodeId, order: &Request) -> Result<bool, Fault> {
+    async fn send_request(&self, peer: &NodeId, order: &Request) -> Result<bool, Diagnostic> {
         let silent = |found: &str| {
             let fix = "check `peer members` to see whether the command took effect; it is safe to repeat";
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::DrainUnanswered,
                 format!("peer {peer}"),
                 found,

@@ -13,7 +13,7 @@ use peer_cluster::membership::member::find;
 use peer_flow::error::FlowError;
 use peer_mysql::credentials;
 use peer_mysql::stages::{MysqlSource, prerequisites};
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::{JobSpec, SourceStatus, Task};
 use peer_replication::wire::{Json, WireError};
@@ -167,7 +167,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
 }
 
 /// Checks that a subscription is for a job in this peer's job table, and that it uses that job's source login.
-async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Fault> {
+async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Diagnostic> {
     let (record, _) = privileged::known_job(own, job).await?;
     let mut versions = record
         .spec
@@ -175,7 +175,7 @@ async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Fa
         .filter_map(|entry| JobSpec::deserialize(&entry.spec).ok());
     if !versions.any(|known| known.source.servers() == spec.source.servers()) {
         let found = format!("peer {} has a version of the job with a different source", own.name());
-        return Err(Fault::new(
+        return Err(Diagnostic::new(
             ErrorCode::NoPeerForDatabase,
             format!("job {job}"),
             found,
@@ -183,7 +183,7 @@ async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Fa
             "No action needed if the job was just updated.",
         ));
     }
-    credentials::permit(own.me().connector(), spec, Task::Source).map_err(|error| error.fault())
+    credentials::permit(own.me().connector(), spec, Task::Source).map_err(|error| error.diagnostic())
 }
 
 /// Configures the stream's connection for the link to the sink's datacenter. Returns the rate limit shared by all jobs that send
@@ -219,7 +219,7 @@ async fn control(mut stream: Stream, own: &PeerHandle) {
 /// Returns the error response for a request that this version cannot parse, because it comes from a newer version. The frame
 /// itself was complete, so the stream remains usable for further requests.
 fn unsupported_request(peer: &str, reason: &str) -> Response {
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::UnknownPeerRequest,
         format!("peer {peer}"),
         format!("a request that the peer cannot read: {reason}"),
@@ -249,7 +249,7 @@ async fn handle_request(
     sender: &NodeId,
     key: Option<&Introducer>,
     own: &PeerHandle,
-) -> Result<Response, Fault> {
+) -> Result<Response, Diagnostic> {
     Ok(match request {
         Request::Ping => Response::Pong,
         Request::CallBack { address } => Response::CalledBack {

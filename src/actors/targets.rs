@@ -19,7 +19,7 @@ use peer_mysql::sink::preflight::check_target;
 use peer_mysql::sink::{Target, TargetServers};
 use peer_replication::apply::TargetInspection;
 use peer_replication::check::{CheckReport, CheckRequest, ConnectFailure};
-use peer_replication::diagnostic::{Disposition, Fault};
+use peer_replication::diagnostic::{Diagnostic, Disposition};
 use peer_replication::ids::{JobId, JobInstanceId};
 use peer_replication::job::{SinkSpec, Task};
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
@@ -50,7 +50,7 @@ pub(crate) async fn try_login(connector: &Connector, login: ServerLogin) -> Opti
         ServerLogin::Kafka(sink) => {
             let error = KafkaConnector::new(connector.secrets(), &sink).connect().await.err()?;
             Some(ConnectFailure {
-                fault: error.fault(),
+                fault: error.diagnostic(),
                 is_refused: error.disposition() == Disposition::Fatal,
             })
         }
@@ -97,16 +97,16 @@ pub(crate) struct TargetOwnership<'a> {
 
 macro_rules! of_kind {
     ($self:ident.$method:ident($argument:ident)) => {{
-        $self.permit().map_err(|error| error.fault())?;
+        $self.permit().map_err(|error| error.diagnostic())?;
         match $self.sink {
             SinkSpec::Mysql(sink) => Ownership::new($self.connector, sink)
                 .$method($argument)
                 .await
-                .map_err(|error| error.fault()),
+                .map_err(|error| error.diagnostic()),
             SinkSpec::Kafka(sink) => KafkaOwnership::new(KafkaConnector::new($self.connector.secrets(), sink))
                 .$method($argument)
                 .await
-                .map_err(|error| error.fault()),
+                .map_err(|error| error.diagnostic()),
         }
     }};
 }
@@ -138,29 +138,29 @@ impl<'a> TargetOwnership<'a> {
 
 #[async_trait]
 impl OwnershipStore for TargetOwnership<'_> {
-    type Error = Fault;
+    type Error = Diagnostic;
 
-    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Fault> {
+    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Diagnostic> {
         of_kind!(self.inspect(job))
     }
 
-    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Fault> {
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Diagnostic> {
         of_kind!(self.inspect_progress(job))
     }
 
-    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Fault> {
+    async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Diagnostic> {
         of_kind!(self.earlier_incarnations(request))
     }
 
-    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Fault> {
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Diagnostic> {
         of_kind!(self.fence_out(request))
     }
 
-    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Fault> {
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Diagnostic> {
         of_kind!(self.adopt(request))
     }
 
-    async fn purge(&self, request: &AcquireRequest) -> Result<bool, Fault> {
+    async fn purge(&self, request: &AcquireRequest) -> Result<bool, Diagnostic> {
         of_kind!(self.purge(request))
     }
 }

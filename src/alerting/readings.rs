@@ -136,7 +136,7 @@ pub(crate) fn health_readings(job: &JobSummary<'_>, judged: &JobHealth) -> JobRe
         (AlertRule::Verify, comparison),
     ];
     if let Some(cause) = standstill {
-        let code = job.fatal_error().map(|error| error.code);
+        let code = job.fatal_error().map(|error| error.code());
         // Set the other rules in `STALL_RULES` to `Unknown`, so that their incidents stay open. A job that is now stalled for a
         // different reason has not recovered.
         readings.extend(STALL_RULES.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));

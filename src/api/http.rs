@@ -26,7 +26,7 @@ use hyper_util::rt::TokioIo;
 use peer_cluster::access::{Caller, Role};
 use peer_cluster::snapshot::SNAPSHOT_BYTES_MAX;
 use peer_flow::metrics::Metrics;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -283,7 +283,7 @@ async fn no_such_page(request: Request) -> Response {
     paths.dedup();
     error_response(&CommandError::new(
         CommandErrorKind::Unknown,
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::UnknownPath,
             format!("path `{path}`"),
             "no such path",
@@ -412,7 +412,7 @@ async fn reject_cross_site(ConnectInfo(connection): ConnectInfo<Connection>, req
         Some(found) => {
             let fix =
                 "use the peer's address, for example http://127.0.0.1:7422, and do not send the request from another website";
-            let fault = Fault::new(
+            let fault = Diagnostic::new(
                 ErrorCode::ForeignRequest,
                 "request",
                 found,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use axum::serve::Listener;
 use peer_cluster::access::{Caller, Role};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_schema::printable::printable;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;
@@ -190,7 +190,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             "shell session closed: the client sent data that is not a command; another program may have been tricked into \
              connecting"
         );
-        let fault = Fault::new(
+        let fault = Diagnostic::new(
             ErrorCode::ShellForeignProtocol,
             "line",
             "data that is not a command; the connection is closed",
@@ -242,7 +242,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
     }
 
     fn challenge_required(&self) -> CommandError {
-        let fault = Fault::new(
+        let fault = Diagnostic::new(
             ErrorCode::ShellGreetingRequired,
             "this session",
             "a command that makes changes, sent before the client confirmed the greeting",
@@ -350,7 +350,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
     async fn too_long(&mut self) -> io::Result<()> {
         let found = format!("more than {LINE_BYTES_MAX} bytes; the connection is closed");
         let expected = format!("at most {LINE_BYTES_MAX} bytes in a line");
-        let fault = Fault::new(
+        let fault = Diagnostic::new(
             ErrorCode::ShellLineTooLong,
             "line",
             found,

@@ -13,7 +13,7 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_schema::printable::one_line;
 use tokio::time::timeout;
 
@@ -276,7 +276,7 @@ impl Client {
         let what = format!("answer of {}", self.addresses[0]);
         CommandError::new(
             CommandErrorKind::NoPeer,
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::NoPeerAnswers,
                 what,
                 found,
@@ -299,7 +299,7 @@ fn require_secure(address: &PeerAddress) -> Result<(), CommandError> {
 
 /// Returns the error for a port that does not answer plain HTTP, and probably expects TLS.
 fn tls_expected(address: &PeerAddress, error: &hyper::Error) -> CommandError {
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::NoPeerAnswers,
         format!("peer at {address}"),
         format!("the port does not answer plain HTTP: {error}"),

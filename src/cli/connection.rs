@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nix::unistd::{Uid, User, geteuid};
 use peer_flow::login::secrets::fingerprint;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -105,7 +105,7 @@ async fn acceptor(socket: &OwnSocket) -> Option<u32> {
 
 async fn encrypt(address: &PeerAddress, host: &str, stream: TcpStream, trust: &Trust) -> Result<Box<dyn Duplex>, CommandError> {
     let proof = proof(trust)?;
-    let config = client_config(&proof).map_err(|error| CommandError::failed(error.fault()))?;
+    let config = client_config(&proof).map_err(|error| CommandError::failed(error.diagnostic()))?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| no_peer(address, &error.to_string()))?;
     let shaken = timeout(CONNECT_MAX, TlsConnector::from(Arc::clone(&config)).connect(name, stream)).await;
     match shaken {
@@ -125,7 +125,7 @@ fn is_unverified(error: &(dyn std::error::Error + Send + Sync + 'static)) -> boo
 
 /// How a remote peer is verified: `--ca`, or else the cluster key if this machine has it, or else the public CAs.
 fn proof(trust: &Trust) -> Result<Proof, CommandError> {
-    let unusable = |error: crate::transport::key::KeyError| CommandError::failed(error.fault());
+    let unusable = |error: crate::transport::key::KeyError| CommandError::failed(error.diagnostic());
     if let Some(ca) = &trust.ca {
         if let Some(pinned) = fingerprint(ca) {
             return Ok(Proof::Fingerprint(pinned));
@@ -168,7 +168,7 @@ fn check_owner(address: &PeerAddress, owner: u32, folder: Option<&Path>, trust: 
         "the port belongs to user {}",
         user.map_or_else(|| owner.to_string(), |user| user.name)
     );
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::ForeignLocalListener,
         format!("peer at {address}"),
         found,
@@ -187,7 +187,7 @@ fn unverified(address: &PeerAddress, error: &io::Error, proof: &Proof) -> Comman
     };
     let fix = "use --ca FILE with the cluster's certificate, or --ca sha256:… with its fingerprint. To print the certificate, \
         run `peer keygen --certificates` on a peer";
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::UnprovenPeer,
         format!("certificate of {address}"),
         error.to_string(),
@@ -203,6 +203,6 @@ pub(crate) fn no_peer(address: &PeerAddress, found: &str) -> CommandError {
     let what = format!("peer at {address}");
     CommandError::new(
         CommandErrorKind::NoPeer,
-        Fault::new(ErrorCode::NoPeerAnswers, what, found, "a peer that answers", fix),
+        Diagnostic::new(ErrorCode::NoPeerAnswers, what, found, "a peer that answers", fix),
     )
 }

@@ -10,7 +10,7 @@ use peer_mysql::connector::Connector;
 use peer_mysql::login::issued_certificate;
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::AllowedSchemas;
@@ -183,7 +183,7 @@ impl<'a> NewAccount<'a> {
             .or(Some("root".to_owned()));
         let (login, mut admin) = login::log_in(connector, &url, side).await.map_err(|mut error| {
             let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
-            error.faults.push(Fault::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
+            error.faults.push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
             error
         })?;
         let certificate = login.tls_certificate.clone();
@@ -191,7 +191,7 @@ impl<'a> NewAccount<'a> {
             trust.certificates.is_empty() || certificate.as_ref().is_some_and(|shown| trust.certificates.contains(shown));
         if let Some(ca) = &trust.ca {
             let issued = issued_certificate(&database.host, database.port, Some(ca)).await;
-            is_verified &= issued.map_err(|error| CommandError::failed(error.fault()))? == certificate;
+            is_verified &= issued.map_err(|error| CommandError::failed(error.diagnostic()))? == certificate;
         }
         if !is_verified {
             return Err(refuse(
@@ -291,8 +291,8 @@ impl<'a> NewAccount<'a> {
 }
 
 fn failed(error: peer_mysql::error::Error) -> CommandError {
-    CommandError::failed(Fault {
+    CommandError::failed(Diagnostic {
         fix: "use an administrator who has CREATE USER and GRANT OPTION, and run the command again".into(),
-        ..error.fault()
+        ..error.diagnostic()
     })
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use peer_flow::login::secrets;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -85,7 +85,7 @@ impl DatabaseUrl {
                         format!("{FORM}, kafka://HOST[:PORT]/TOPIC_PREFIX or -")
                     };
                     let fix = "correct the URL; write special characters in percent encoding, such as %40 for @ and %2F for /";
-                    Some(Fault::new(
+                    Some(Diagnostic::new(
                         ErrorCode::Usage,
                         format!("{part} of the {side} URL"),
                         found,
@@ -94,7 +94,7 @@ impl DatabaseUrl {
                     ))
                 };
                 let faults = [("source", source), ("target", target)].into_iter().filter_map(fault);
-                Err(CommandError::new(CommandErrorKind::Usage, Faults(faults.collect())))
+                Err(CommandError::new(CommandErrorKind::Usage, Diagnostics(faults.collect())))
             }
         }
     }

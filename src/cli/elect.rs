@@ -13,7 +13,7 @@ use peer_flow::login::secrets::fingerprint;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::error_fix::PRINT_FINGERPRINT;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer_replication::redactable;
 use peer_schema::printable::one_line;
@@ -229,7 +229,7 @@ impl Election<'_> {
         program.kill().await;
         let found = "the leadership was not renewed in time, so the program was terminated";
         ended.map_err(|_| {
-            CommandError::failed(Fault::new(
+            CommandError::failed(Diagnostic::new(
                 ErrorCode::LeadershipLost,
                 format!("election {}", self.elect.name),
                 found,
@@ -305,10 +305,13 @@ impl Election<'_> {
                 } = &error
                 {
                     let fix = redactable!("add --certificate \"sha256:{digits}\", if that is what {PRINT_FINGERPRINT}");
-                    return CommandError::failed(Fault { fix, ..error.fault() });
+                    return CommandError::failed(Diagnostic {
+                        fix: fix.into(),
+                        ..error.diagnostic()
+                    });
                 }
                 if matches!(error, Error::UnprovenServer { .. }) {
-                    return CommandError::failed(error.fault());
+                    return CommandError::failed(error.diagnostic());
                 }
                 let may_pass = error.disposition().is_transient() || error.is_connection_gone();
                 CommandError::new(
@@ -317,7 +320,7 @@ impl Election<'_> {
                     } else {
                         CommandErrorKind::Failed
                     },
-                    error.fault(),
+                    error.diagnostic(),
                 )
             })
     }

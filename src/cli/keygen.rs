@@ -41,7 +41,7 @@ impl Keygen {
     pub fn run(&self, is_json: bool) -> Result<(), CommandError> {
         let usual = PathBuf::from(format!("{}.key", self.peer.as_deref().unwrap_or("cluster")));
         let path = self.out.as_ref().unwrap_or(&usual);
-        let fault = |error: KeyError| CommandError::failed(error.fault());
+        let fault = |error: KeyError| CommandError::failed(error.diagnostic());
         if self.certificates {
             terminal::print(&ClusterKey::load(path).map_err(fault)?.certificates());
             return Ok(());

@@ -17,7 +17,7 @@ use peer_mysql::error::Error;
 use peer_mysql::local_server::{listens_at, local_addresses};
 use peer_mysql::login::server_certificate;
 use peer_mysql::session::Session;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode};
 
 use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};
@@ -52,7 +52,7 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
                 Some(local) => local.certificate.clone(),
                 None => server_certificate(&url.host, url.port)
                     .await
-                    .map_err(|error| CommandError::failed(error.fault()))?,
+                    .map_err(|error| CommandError::failed(error.diagnostic()))?,
             };
             let is_new = known.check(&url.address(), shown.as_deref())?;
             if let Some(given) = url.certificate.as_ref().filter(|given| Some(*given) != shown.as_ref()) {
@@ -207,8 +207,7 @@ fn login_failure(error: &Error, url: &DatabaseUrl, side: &str) -> CommandError {
         )
         .into(),
         Some(ER_ACCESS_DENIED_NO_PASSWORD) => {
-            "if the account logs in through the Unix socket, run the command on the server's machine as \
-             the operating system user of that name, without a password; in a URL, write `localhost` without a port"
+            "if the account logs in through the Unix socket, run the command as the operating system user of that name, with `localhost` and no port or password"
                 .into()
         }
         None if url.uses_socket && error.is_connection_gone() => {
@@ -216,12 +215,15 @@ fn login_failure(error: &Error, url: &DatabaseUrl, side: &str) -> CommandError {
         }
         _ => error.fix(),
     };
-    CommandError::failed(Fault { fix, ..error.fault() })
+    CommandError::failed(Diagnostic {
+        fix,
+        ..error.diagnostic()
+    })
 }
 
 fn not_accepted(url: &DatabaseUrl) -> CommandError {
     let address = url.address();
-    CommandError::failed(Fault::new(
+    CommandError::failed(Diagnostic::new(
         ErrorCode::ServerNotAccepted,
         format!("server {address}"),
         "the job names a server that you have not accepted, so no password was sent",
@@ -235,7 +237,7 @@ fn not_accepted(url: &DatabaseUrl) -> CommandError {
 
 /// `repair` says what to do if the certificate has changed for a good reason.
 fn impersonation(address: &str, shown: Option<&str>, expected: &str, repair: &str) -> CommandError {
-    CommandError::failed(Fault::new(
+    CommandError::failed(Diagnostic::new(
         ErrorCode::ServerIdentity,
         format!("certificate of {address}"),
         shown.map_or("none: the server offers no TLS".to_owned(), |digits| {

@@ -98,7 +98,7 @@ impl CaFlags {
                 Ok(_) => terminal::eprint_line(&format!("{host}:{port} presents a valid certificate from this CA.")),
                 Err(error) if error.is_connection_gone() => terminal::eprint_line(&format!("The CA was not tested: {error}")),
                 Err(error) => {
-                    let mut fault = error.fault();
+                    let mut fault = error.diagnostic();
                     fault.fix =
                         "check --server-ca, and pass one of the certificate's subject alternative names as --server-name".into();
                     return Err(CommandError::failed(fault));

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use rustyline::DefaultEditor;
 use rustyline::error::ReadlineError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -55,7 +55,7 @@ impl ShellArgs {
                 .admin
                 .as_ref()
                 .map_or_else(|| "shell".to_owned(), |admin| format!("shell at {admin}"));
-            CommandError::failed(Fault::new(
+            CommandError::failed(Diagnostic::new(
                 ErrorCode::NoPeerAnswers,
                 what,
                 error.to_string(),

@@ -7,9 +7,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_cluster::health::JobPhase;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
-use peer_replication::redactable;
 use tokio::time::Instant;
 
 use crate::cli::client::Client;
@@ -33,7 +32,7 @@ enum Verdict {
     /// The job is streaming, or has finished.
     Arrived,
     /// The job cannot make progress without an operator.
-    Stuck(Faults),
+    Stuck(Diagnostics),
 }
 
 /// Follows the submitted job, prints `summary` if it arrives, and returns the exit code.
@@ -132,7 +131,7 @@ impl Watch<'_> {
         let what = format!("wait for job `{}`", self.submitted.name);
         CommandError::new(
             CommandErrorKind::Interrupted,
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::JobNotStreaming,
                 what,
                 "interrupted by Ctrl-C; the job continues",
@@ -145,7 +144,7 @@ impl Watch<'_> {
     fn timed_out(&self, limit: Duration) -> CommandError {
         let state = self.last.as_ref().map_or("unknown", |last| last.view.state.as_str());
         let newest = self.last.as_ref().and_then(|last| last.view.errors.first());
-        let error = newest.map(|error| format!(", last error {} {}", error.code, error.text));
+        let error = newest.map(|error| format!(", last error {} {}", error.code(), error.text()));
         let found = format!(
             "{state} after {}{}; the job continues",
             duration_ms(limit.as_millis() as u64),
@@ -153,7 +152,7 @@ impl Watch<'_> {
         );
         let fix = format!("`peer status {}` shows why; wait longer with --timeout", self.submitted.name);
         let what = format!("wait for job `{}`", self.submitted.name);
-        CommandError::failed(Fault::new(ErrorCode::JobNotStreaming, what, found, "streaming", fix))
+        CommandError::failed(Diagnostic::new(ErrorCode::JobNotStreaming, what, found, "streaming", fix))
     }
 }
 
@@ -167,7 +166,7 @@ fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
         JobPhase::Streaming | JobPhase::Done => Verdict::Arrived,
         // The job's error predates the submit, which may have removed its cause.
         JobPhase::Failed if submitted.needs_restart && submitted.result == SubmitResult::Updated => {
-            Verdict::Stuck(Faults::from(Fault::new(
+            Verdict::Stuck(Diagnostics::from(Diagnostic::new(
                 ErrorCode::JobNotStreaming,
                 format!("job `{}`", view.name),
                 format!("failed before version {} was submitted", submitted.version),
@@ -180,34 +179,16 @@ fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
 }
 
 /// Returns why the job is stuck: its newest error, or else the reason for its state.
-pub(super) fn stall_faults(view: &StatusView) -> Faults {
+pub(super) fn stall_faults(view: &StatusView) -> Diagnostics {
     let what = format!("job `{}`", view.name);
     let state = view.state.as_str();
-    if let Some(error) = view
-        .errors
-        .first()
-        .filter(|_| matches!(view.state, JobPhase::Failed | JobPhase::Paused))
-    {
-        if !error.faults.is_empty() {
-            return Faults(error.faults.clone());
-        }
-        return Faults::from(Fault {
-            code: error.code,
-            object: what,
-            found: redactable!("{state}: {}", error.text),
-            expected: "streaming".to_owned(),
-            fix: error.fix.clone(),
-        });
+    let error = view.errors.first().or(view.failure.as_ref().map(|failure| &failure.error));
+    if let Some(error) = error.filter(|_| matches!(view.state, JobPhase::Failed | JobPhase::Paused)) {
+        return error.diagnostics.clone();
     }
     let reason = view.reason.as_deref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    let fix = match view.state {
-        JobPhase::Failed => format!(
-            "`peer status {0}` shows details; `peer restart {0}` retries the job",
-            view.name
-        ),
-        _ => format!("run `peer resume {}` to continue", view.name),
-    };
-    Fault::new(ErrorCode::JobNotStreaming, what, format!("{state}{reason}"), "streaming", fix).into()
+    let fix = view.problem.as_ref().map(|problem| problem.fix.clone()).unwrap_or_default();
+    Diagnostic::new(ErrorCode::JobNotStreaming, what, format!("{state}{reason}"), "streaming", fix).into()
 }
 
 pub(super) fn success_message(view: &StatusView) -> String {
@@ -277,7 +258,7 @@ mod tests {
         };
         let fault = &faults.0[0];
         assert_eq!(
-            (fault.code, fault.fix.as_str()),
+            (fault.code, fault.fix.sentence().as_str()),
             (ErrorCode::DatabaseConnectionLost, "turn it on")
         );
         assert!(fault.found.contains("no binlog"));
@@ -287,10 +268,12 @@ mod tests {
     fn held_job_reports_hold_reason() {
         let mut view = status(JobPhase::Stopped);
         view.reason = Some("stopped by bj-1".into());
+        view.health.situation = peer_cluster::health::evaluation::JobSituation::Stopped;
+        view.explain(None, "");
         let Verdict::Stuck(faults) = verdict(&view, &submitted()) else {
             panic!("not stuck")
         };
         let fault = &faults.0[0];
-        assert!(fault.found.contains("stopped by bj-1") && fault.fix.contains("peer resume orders"));
+        assert!(fault.found.contains("stopped by bj-1") && fault.fix.sentence().contains("peer resume orders"));
     }
 }

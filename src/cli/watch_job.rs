@@ -18,7 +18,8 @@ use crate::cli::poll::{poll, until_interrupted};
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::commands::inspect::status::{Status, StatusView};
-use crate::commands::text::{UNKNOWN, WIDTH_DEFAULT, bytes, count, duration_ms, rate, table, wrapped};
+use crate::commands::inspect::status_text::write_headline;
+use crate::commands::text::{UNKNOWN, WIDTH_DEFAULT, bytes, count, duration_ms, rate, table};
 use crate::commands::time_format::span;
 use crate::telemetry::terminal::{self, LiveScreen};
 
@@ -86,8 +87,9 @@ impl Samples {
 }
 
 fn render(view: &StatusView, samples: &Samples, width: u16) -> String {
-    let mut text = wrapped(&view.headline, usize::from(width)).join("\n");
-    let _ = write!(text, "\n\n{}\n", speed(view));
+    let mut text = String::new();
+    write_headline(&mut text, &view.headline, view.problem.as_ref(), width);
+    let _ = write!(text, "\n{}\n", speed(view));
     if let Some(now) = &view.source.now {
         let _ = writeln!(text, "source: {now}");
     }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use peer_cluster::cutover::{CutoverPhase, switch_refused};
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::JobName;
 
 use crate::cli::client::Client;
@@ -79,7 +79,7 @@ pub(crate) fn follow(client: &Client, switch: &Switch, begun: SwitchView, is_jso
 }
 
 /// Runs a hook with `sh -c`. Its output goes to standard error, because standard output may be JSON.
-fn run_hook(flag: &str, command: &str, view: &SwitchView, primary: &str) -> Result<(), Fault> {
+fn run_hook(flag: &str, command: &str, view: &SwitchView, primary: &str) -> Result<(), Diagnostic> {
     let variables = [
         ("JOB", view.name.as_str()),
         ("SOURCE", &view.source),

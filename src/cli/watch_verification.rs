@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::verify::Repair;
 use tokio::time::Instant;
 
@@ -72,7 +72,7 @@ fn interrupted(client: &Client, verify: &Verify) -> CommandError {
             format!("run `peer verify {job} --show` to see the comparison's progress, or `--stop` to stop it"),
         )
     };
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::VerifyWaitAborted,
         format!("comparison of job {job}"),
         found,

@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use peer_replication::check::finding::Finding;
-use peer_replication::check::{CheckLine, Checks, Side};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::check::{CheckLine, Checks};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use peer_replication::text::{LABEL_FORM, Label, parse_time};
@@ -33,7 +32,7 @@ pub(crate) fn parse_field<'de, D: Deserializer<'de>, T>(
     parse: fn(&str) -> Result<T, CommandError>,
 ) -> Result<T, D::Error> {
     parse(&String::deserialize(deserializer)?).map_err(|error| {
-        let describe = |fault: &Fault| format!("invalid {}: {}, expected {}", fault.object, fault.found, fault.expected);
+        let describe = |fault: &Diagnostic| format!("invalid {}: {}, expected {}", fault.object, fault.found, fault.expected);
         D::Error::custom(String::from_iter(error.faults.0.first().map(describe)))
     })
 }
@@ -110,7 +109,7 @@ pub(crate) struct ParsedJob {
     /// The job in the opposite direction; `None` unless the file is a DTLE job with `TwoWaySync`.
     pub reverse: Option<JobSpec>,
     /// What the user should know about the conversion of a DTLE job.
-    pub notes: Vec<Finding>,
+    pub notes: Vec<Diagnostic>,
 }
 
 impl ParsedJob {
@@ -193,7 +192,7 @@ impl JobText {
 
     pub fn invalid(what: &str, found: String) -> CommandError {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
-        CommandError::invalid(Fault::new(
+        CommandError::invalid(Diagnostic::new(
             ErrorCode::InvalidJobText,
             what,
             found,
@@ -203,7 +202,7 @@ impl JobText {
     }
 }
 
-pub(crate) fn note_lines(notes: Vec<Finding>) -> Vec<CheckLine> {
+pub(crate) fn note_lines(notes: Vec<Diagnostic>) -> Vec<CheckLine> {
     let mut checks = Checks::default();
     checks.add(Side::Cluster, "", notes);
     checks.0

@@ -4,7 +4,7 @@
 //! `known_databases`, because that check needs the job table.
 
 use peer_cluster::access::{Caller, Role, TokenRefusal};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -108,7 +108,7 @@ fn out_of_scope(caller: &Caller, what: &str) -> CommandError {
         caller.describe(),
         caller.jobs()
     );
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::TokenForOtherJobs,
         what,
         found,
@@ -126,22 +126,21 @@ fn missing_role(caller: &Caller, role: Role) -> CommandError {
             "run the command as root or as the user that runs the peer, or use a token, which an admin can create with `peer \
              token add NAME --role {role}`"
         );
-        let fault = Fault::new(ErrorCode::RoleForbids, "this command", found, expected, fix);
+        let fault = Diagnostic::new(ErrorCode::RoleForbids, "this command", found, expected, fix);
         return CommandError::new(CommandErrorKind::Forbidden, fault);
     }
     let fix = format!(
         "use a token, which an admin can create with `peer token add NAME --role {role}`: set PEER_TOKEN, send \
-         `Authorization: Bearer TOKEN`, or type `auth TOKEN` in the shell. On the peer's machine, no token is needed for \
-         root, the user that runs the peer, or the group in `[access]` of cluster.toml"
+             `Authorization: Bearer TOKEN`, or type `auth TOKEN` in the shell"
     );
-    let fault = Fault::new(ErrorCode::Unauthenticated, "this command", found, expected, fix);
+    let fault = Diagnostic::new(ErrorCode::Unauthenticated, "this command", found, expected, fix);
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
 pub(crate) fn too_many_changes(caller: &Caller) -> CommandError {
     let found = format!("thousands of changes were made within a short time by {}", caller.describe());
     let fix = "wait a minute before each further change, or ask an admin";
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::RoleForbids,
         "the audit log",
         found,
@@ -161,7 +160,7 @@ pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
         }
     };
     let fix = "see `peer token list`, and create a new token with `peer token add`";
-    let fault = Fault::new(ErrorCode::InvalidToken, "the supplied token", found, "a valid token", fix);
+    let fault = Diagnostic::new(ErrorCode::InvalidToken, "the supplied token", found, "a valid token", fix);
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 

@@ -7,9 +7,8 @@
 use peer_cluster::job_table::operations::OperationError;
 use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::diagnostic::redactable::{Audience, rendered};
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
-use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::job_table::writer::JobTableError;
@@ -92,33 +91,33 @@ pub struct CommandError {
     pub kind: CommandErrorKind,
     /// All faults, the most important first.
     #[serde(rename = "error")]
-    pub faults: Faults,
+    pub faults: Diagnostics,
 }
 
 impl CommandError {
-    pub fn new(kind: CommandErrorKind, faults: impl Into<Faults>) -> Self {
+    pub fn new(kind: CommandErrorKind, faults: impl Into<Diagnostics>) -> Self {
         Self {
             kind,
             faults: faults.into(),
         }
     }
 
-    pub fn invalid(faults: impl Into<Faults>) -> Self {
+    pub fn invalid(faults: impl Into<Diagnostics>) -> Self {
         Self::new(CommandErrorKind::Invalid, faults)
     }
 
     /// Creates the error for a job whose current state conflicts with the command.
-    pub fn exists(faults: impl Into<Faults>) -> Self {
+    pub fn exists(faults: impl Into<Diagnostics>) -> Self {
         Self::new(CommandErrorKind::Exists, faults)
     }
 
-    pub fn failed(faults: impl Into<Faults>) -> Self {
+    pub fn failed(faults: impl Into<Diagnostics>) -> Self {
         Self::new(CommandErrorKind::Failed, faults)
     }
 
     pub fn unknown_job(name: &str) -> Self {
         let fix = "see `peer jobs` for the names; a job just submitted on another peer may not have reached this peer yet";
-        let fault = Fault::new(
+        let fault = Diagnostic::new(
             ErrorCode::UnknownJob,
             format!("job `{name}`"),
             "no such job",
@@ -130,7 +129,7 @@ impl CommandError {
 
     pub fn unknown_peer(name: &str) -> Self {
         let fix = "see `peer members` for the names and, with --json, the ids";
-        let fault = Fault::new(
+        let fault = Diagnostic::new(
             ErrorCode::UnknownPeer,
             format!("peer `{name}`"),
             "no such peer",
@@ -153,55 +152,55 @@ impl CommandError {
     #[must_use]
     pub fn with_suggestion<'a>(mut self, word: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
         if let (Some(meant), Some(fault)) = (nearest(word, known), self.faults.0.first_mut()) {
-            fault.fix = redactable!("did you mean `{meant}`? Otherwise, {}", fault.fix);
+            fault.fix = format!("did you mean `{meant}`?").into();
         }
         self
     }
 
     pub fn not_ready(what: &str, found: &str) -> Self {
         let fix = "try again in a few seconds, or ask another peer with --address";
-        let fault = Fault::new(ErrorCode::PeerNotReady, what, found, "a peer that is ready", fix);
+        let fault = Diagnostic::new(ErrorCode::PeerNotReady, what, found, "a peer that is ready", fix);
         Self::new(CommandErrorKind::NotReady, fault)
     }
 
     pub fn usage(what: &str, found: &str, expected: &str, fix: &str) -> Self {
         Self::new(
             CommandErrorKind::Usage,
-            Fault::new(ErrorCode::Usage, what, found, expected, fix),
+            Diagnostic::new(ErrorCode::Usage, what, found, expected, fix),
         )
     }
 
     /// Creates the error for a local failure, such as an unreadable file or terminal.
     pub fn local(what: &str, found: &str, expected: &str, fix: &str) -> Self {
-        Self::failed(Fault::new(ErrorCode::LocalFailure, what, found, expected, fix))
+        Self::failed(Diagnostic::new(ErrorCode::LocalFailure, what, found, expected, fix))
     }
 }
 
 pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
     match error {
         JobTableError::Refused(OperationError::Absent) => CommandError::unknown_job(&name.0),
-        JobTableError::Refused(error @ OperationError::Undecided { .. }) => CommandError::exists(Fault::new(
+        JobTableError::Refused(error @ OperationError::Undecided { .. }) => CommandError::exists(Diagnostic::new(
             ErrorCode::ConcurrentJobVersions,
             format!("job {name}"),
             error.to_string(),
             "a single version, or versions that differ only in `link` and `apply`",
             format!("see `peer status {name}`, then submit the correct version with `peer submit --update`"),
         )),
-        JobTableError::Refused(OperationError::Version(error)) => CommandError::exists(Fault::new(
+        JobTableError::Refused(OperationError::Version(error)) => CommandError::exists(Diagnostic::new(
             ErrorCode::VersionNotRevertible,
             format!("job {name}"),
             error.to_string(),
             "a version number that identifies exactly one version still kept in the job's history",
             format!("see `peer history {name}`, or submit the job file that you want with `peer submit --update`"),
         )),
-        JobTableError::Refused(error) => CommandError::exists(Fault::new(
+        JobTableError::Refused(error) => CommandError::exists(Diagnostic::new(
             ErrorCode::JobVersionChanged,
             format!("job {name}"),
             error.to_string(),
             "no concurrent change to the job",
             format!("check `peer status {name}`, and repeat the command if it is still needed"),
         )),
-        JobTableError::Store(error) => CommandError::new(CommandErrorKind::NotReady, error.fault()),
+        JobTableError::Store(error) => CommandError::new(CommandErrorKind::NotReady, error.diagnostic()),
         JobTableError::Busy => CommandError::not_ready("job table", "too many changes are waiting for the disk"),
     }
 }
@@ -225,8 +224,8 @@ mod tests {
 
     #[test]
     fn json_has_first_fault_and_full_list() {
-        let fault = |code| Fault::new(code, "port", "70000", "1 to 65535", "choose a port");
-        let error = CommandError::invalid(Faults(vec![
+        let fault = |code| Diagnostic::new(code, "port", "70000", "1 to 65535", "choose a port");
+        let error = CommandError::invalid(Diagnostics(vec![
             fault(ErrorCode::JobFileSyntax),
             fault(ErrorCode::JobFileUnknownKey),
         ]));

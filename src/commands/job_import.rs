@@ -2,9 +2,9 @@
 //! also pins the servers' certificates, and marks the tables that are shared with other jobs.
 
 use peer_cluster::access::Role;
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::overlap::{self, JobTableInfo};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, REDACTED, Secret, TlsMode, address};
 use peer_replication::job::job_file::JobFile;
@@ -35,7 +35,7 @@ pub(super) fn restore_passwords(peer: &PeerHandle, spec: &mut JobSpec) -> Result
             .as_ref()
             .filter(|old| has_same_login(old, spec, task) && (is_unrestricted || has_same_tls(old, spec, task)));
         let Some(known) = known else {
-            return Err(CommandError::invalid(Fault::new(
+            return Err(CommandError::invalid(Diagnostic::new(
                 ErrorCode::JobFileInvalidValue,
                 format!("`{}.password`", task.as_str()),
                 format!(
@@ -53,7 +53,7 @@ pub(super) fn restore_passwords(peer: &PeerHandle, spec: &mut JobSpec) -> Result
 
 /// Pins the certificates of a DTLE job's servers, and sets `merge = true` on the tables that other DTLE jobs also write. Returns
 /// warnings that describe these changes.
-pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Finding> {
+pub(super) async fn complete(peer: &PeerHandle, spec: &mut JobSpec) -> Vec<Diagnostic> {
     let old = existing(peer, spec);
     // Fetching a certificate makes a peer connect to the server, which only an admin may request. Other callers can only reuse a
     // certificate that is pinned in one of their jobs.
@@ -132,7 +132,7 @@ fn is_same_server(one: &DatabaseSpec, other: &DatabaseSpec) -> bool {
     (&one.host, one.port) == (&other.host, other.port)
 }
 
-fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
+fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Diagnostic {
     let (found, fix) = match certificate {
         Some(digits) => (
             format!("sha256:{digits} is trusted on first use; the job will connect to no other server"),
@@ -148,7 +148,7 @@ fn pin_note(database: &DatabaseSpec, certificate: Option<&str>) -> Finding {
 
 /// Sets `merge = true` on the tables that other DTLE jobs also write. DTLE lets any number of jobs write one table, but `peer`
 /// requires this setting on the later job. The setting restricts `verify` and `TRUNCATE`, so it is added only where needed.
-async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Finding> {
+async fn merge_shared_tables(peer: &PeerHandle, spec: &mut JobSpec) -> Option<Diagnostic> {
     let is_neighbour = |other: &JobSpec| other.name != spec.name && share_target(peer.jobs(), spec, other);
     let neighbours: Vec<_> = jobs_of(peer, &spec.name).into_iter().filter(is_neighbour).collect();
     if !neighbours.iter().any(|other| other.imported.is_some()) || spec.sink.as_mysql()?.existing_table == ExistingTable::Drop {

@@ -14,7 +14,7 @@ use std::iter;
 use peer_cluster::access::{Caller, ExistingRows, Role};
 use peer_replication::check::literal_prefix;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, Secret};
 use peer_replication::job::{ExistingTable, JobSpec, SinkSpec};
@@ -179,7 +179,7 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
     require_managed(writers_of_cluster(peer.jobs(), spec, &own).await)?;
     // Only the target knows the jobs of other clusters.
     let recorded = writers_of_target(peer.me(), spec, &own).await;
-    require_managed(recorded.map_err(|reason| CommandError::failed(target_unavailable(&reason).fault()))?)
+    require_managed(recorded.map_err(|reason| CommandError::failed(target_unavailable(&reason)))?)
 }
 
 /// Returns whether a pattern or whole-schema rule of `spec` could write to a schema that `other` writes to. Rules that name one
@@ -222,7 +222,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
         shown(sink.endpoint()),
         caller.describe()
     );
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::DatabasesNewToCaller,
         format!("databases of job {}", spec.name),
         found,
@@ -235,7 +235,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
 }
 
 fn table_forbidden(job: &JobName, found: String, caller: &Caller) -> CommandError {
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::ForeignTargetTables,
         format!("tables of job {job}"),
         format!("{found}; requested by {}", caller.describe()),

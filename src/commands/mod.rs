@@ -30,7 +30,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use peer_cluster::access::{AuditEntry, Caller, Role, TokenRefusal};
 use peer_cluster::supervision::Readiness;
-use peer_replication::diagnostic::Faults;
+use peer_replication::diagnostic::Diagnostics;
 use peer_replication::diagnostic::redactable::{Audience, rendered};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,7 +90,7 @@ pub trait ResponseText {
 
     /// Returns `Some` if the answer reports a failure. The command line then prints the faults on stderr and exits with code 1.
     /// The list is empty if the text already shows the faults.
-    fn refusal(&self) -> Option<Faults> {
+    fn refusal(&self) -> Option<Diagnostics> {
         None
     }
 }
@@ -384,7 +384,7 @@ macro_rules! commands {
                 }
             }
 
-            fn refusal(&self) -> Option<Faults> {
+            fn refusal(&self) -> Option<Diagnostics> {
                 match self {
                     $(Self::$name(answer) => answer.refusal(),)+
                 }

@@ -4,7 +4,7 @@
 //! The steps are in `actors::requests::target_commands`, and each command's file defines their order.
 
 use peer_cluster::job_table::JobRecord;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::redactable;
@@ -49,7 +49,7 @@ impl TargetView {
 pub(super) fn parse_stored_spec(record: &JobRecord) -> Result<JobSpec, CommandError> {
     let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     serde_json::from_value::<JobSpec>(spec).map_err(|error| {
-        CommandError::invalid(Fault::new(
+        CommandError::invalid(Diagnostic::new(
             ErrorCode::TargetCommandFailed,
             format!("job {}", record.name),
             format!("a job definition that this version cannot read: {error}"),
@@ -76,7 +76,7 @@ pub(super) fn target_error(
     let error = match error {
         // Every peer would get this refusal, so do not suggest another one.
         TargetCommandError::Target(fault) if fault.code == ErrorCode::ForeignProgress => {
-            return CommandError::exists(Fault {
+            return CommandError::exists(Diagnostic {
                 object: format!("job {job}"),
                 found: redactable!("{left}: {}", fault.found),
                 ..fault
@@ -86,7 +86,7 @@ pub(super) fn target_error(
         TargetCommandError::Table(error) => return table_error(job, error),
     };
     let about = if command == "submit" { "FILE" } else { &job.0 };
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::TargetCommandFailed,
         format!("job {job}"),
         redactable!("{left}: {}", error.found),
@@ -99,7 +99,7 @@ pub(super) fn target_error(
             format!("peer {command} {about} {flag}").trim_end()
         ),
     );
-    CommandError::new(CommandErrorKind::NotReady, Faults(vec![fault, error]))
+    CommandError::new(CommandErrorKind::NotReady, Diagnostics(vec![fault, error]))
 }
 
 #[cfg(test)]
@@ -115,7 +115,7 @@ mod tests {
             address: "db:3306".into(),
             reason: "no route".into(),
         };
-        let error = TargetCommandError::Target(unreachable.fault());
+        let error = TargetCommandError::Target(unreachable.diagnostic());
         let refusal = target_error(
             &JobName("orders".into()),
             &sink,
@@ -128,7 +128,7 @@ mod tests {
             first.found.contains("the job is held") && first.found.contains("no route"),
             "{first}"
         );
-        assert!(first.fix.contains("peer stop orders --fence --address"), "{first}");
+        assert!(first.fix.sentence().contains("peer stop orders --fence --address"), "{first}");
         assert_eq!(refusal.faults.0[1].code, ErrorCode::DatabaseUnreachable);
         assert_eq!(refusal.kind.status(), 503);
     }

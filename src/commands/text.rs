@@ -7,8 +7,7 @@ use std::fmt::Write;
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use peer_cluster::job_table::TaskReport;
-use peer_cluster::membership::member::{Member, with_names};
+use peer_replication::diagnostic::{Action, ActionLine};
 
 /// Default output width, which fits every terminal.
 pub(crate) const WIDTH_DEFAULT: u16 = 80;
@@ -131,16 +130,18 @@ fn scaled(number: f64, base: f64, units: &[&str]) -> String {
     }
 }
 
-/// Replaces the peer ids in the report's messages with peer names.
-pub(crate) fn with_peer_names(mut report: TaskReport, roster: &[Member]) -> TaskReport {
-    let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
-    for error in report.errors.iter_mut().chain(retries) {
-        error.edit_text(|text| with_names(roster, text));
+/// Adds an action after `head`, and indents its further lines as far. Commands are not wrapped, so that they can be pasted.
+pub(crate) fn write_action(text: &mut String, head: &str, action: &Action, width: u16) {
+    let margin = head.chars().count();
+    let room = usize::from(width).saturating_sub(margin).max(20);
+    let rows = action.lines().into_iter().flat_map(|line| match line {
+        ActionLine::Prose(words) => wrapped(&words, room),
+        ActionLine::Command(command) => vec![command],
+    });
+    let mut head = head;
+    for row in rows {
+        let _ = writeln!(text, "{:margin$}{row}", std::mem::take(&mut head));
     }
-    if let Some(reason) = report.sink.as_mut().and_then(|sink| sink.reason.as_mut()) {
-        *reason = reason.map(|text| with_names(roster, text));
-    }
-    report
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use peer_cluster::access::Role;
 use peer_flow::login::secrets::SecretStore;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::text::{LABEL_FORM, format_size, is_label};
 
 use crate::config::access::{AccessConfig, SOCKET_NAME};
@@ -79,13 +79,13 @@ impl Config {
 }
 
 /// Reads the file, if any, and applies `overrides`, which are the flags merged over the environment.
-pub fn load_cluster(path: Option<&Path>, overrides: &Overrides) -> Result<Config, Faults> {
+pub fn load_cluster(path: Option<&Path>, overrides: &Overrides) -> Result<Config, Diagnostics> {
     let text = match path {
         None => String::new(),
         Some(path) => std::fs::read_to_string(path).map_err(|error| {
             let object = format!("`{}`", path.display());
             let fix = "correct the path given with --config, or omit that option";
-            Faults::from(Fault::new(
+            Diagnostics::from(Diagnostic::new(
                 ErrorCode::ClusterFileUnreadable,
                 object,
                 error.to_string(),
@@ -100,7 +100,7 @@ pub fn load_cluster(path: Option<&Path>, overrides: &Overrides) -> Result<Config
 }
 
 /// Parses the text of cluster.toml and applies `overrides`. `folder` contains the file, and `host_name` is the default peer name.
-pub fn parse_cluster(text: &str, folder: Option<&Path>, overrides: &Overrides, host_name: &str) -> Result<Config, Faults> {
+pub fn parse_cluster(text: &str, folder: Option<&Path>, overrides: &Overrides, host_name: &str) -> Result<Config, Diagnostics> {
     let (table, mut faults) = parse(text, CLUSTER);
     let root = Section::root(
         &table,

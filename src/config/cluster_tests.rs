@@ -7,11 +7,11 @@ use crate::config::fault_list::tests::lines;
 
 const SHIPPED: &str = include_str!("../../cluster.toml");
 
-fn load(text: &str) -> Result<Config, Faults> {
+fn load(text: &str) -> Result<Config, Diagnostics> {
     load_with(text, &Overrides::default())
 }
 
-fn load_with(text: &str, overrides: &Overrides) -> Result<Config, Faults> {
+fn load_with(text: &str, overrides: &Overrides) -> Result<Config, Diagnostics> {
     parse_cluster(text, Some(Path::new("/etc/peer")), overrides, "host-1")
 }
 

@@ -1,7 +1,7 @@
 //! A TOML document as a tree that records the position of every key and value, together with a list of faults.
 //!
 //! `config::cluster` reads its keys through `Section`. Each getter records a fault instead of failing, so that
-//! one pass finds all faults. This module does not interpret the keys. Faults never include the values of secret keys.
+//! one pass finds all faults. This module does not interpret the keys. Diagnostics never include the values of secret keys.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::scope::pattern_cost::{COST_MAX, cost, too_expensive};
 use tokio_util::sync::CancellationToken;
 use toml::de::DeValue;
@@ -43,7 +43,7 @@ pub(crate) struct FaultList {
     lines: Vec<usize>,
     text: String,
     codes: Codes,
-    faults: Vec<(usize, Fault)>,
+    faults: Vec<(usize, Diagnostic)>,
     damaged_lines: BTreeSet<usize>,
     /// The full keys that were suggested for unknown keys. They are not also reported as missing.
     suggested_keys: Vec<String>,
@@ -105,7 +105,7 @@ impl FaultList {
             let object = format!("line {line}, column {column}");
             self.add(
                 at,
-                Fault::new(self.codes.syntax, object, message, "TOML", "correct the syntax of this line"),
+                Diagnostic::new(self.codes.syntax, object, message, "TOML", "correct the syntax of this line"),
             );
         }
     }
@@ -123,7 +123,7 @@ impl FaultList {
         let expected = format!("one of {}", known.join(", "));
         self.add(
             at,
-            Fault::new(self.codes.unknown, self.object(key, at), "unknown key", expected, fix),
+            Diagnostic::new(self.codes.unknown, self.object(key, at), "unknown key", expected, fix),
         );
     }
 
@@ -131,7 +131,10 @@ impl FaultList {
     pub(crate) fn wrong_type(&mut self, key: &str, node: &Node<'_>, expected: &str, fix: &str) {
         let at = node.span().start;
         let found = format!("a value of type {}", node.get_ref().type_str());
-        self.add(at, Fault::new(self.codes.kind, self.object(key, at), found, expected, fix));
+        self.add(
+            at,
+            Diagnostic::new(self.codes.kind, self.object(key, at), found, expected, fix),
+        );
     }
 
     /// Reports an invalid value.
@@ -151,7 +154,10 @@ impl FaultList {
 
     /// Like [`Self::value`], but takes the key and position directly, for a fault that is not about one parsed value.
     pub(crate) fn value_at(&mut self, key: &str, at: usize, found: &str, expected: &str, fix: &str) {
-        self.add(at, Fault::new(self.codes.value, self.object(key, at), found, expected, fix));
+        self.add(
+            at,
+            Diagnostic::new(self.codes.value, self.object(key, at), found, expected, fix),
+        );
     }
 
     /// Reports a missing required key. `at` is the position of its table.
@@ -168,13 +174,13 @@ impl FaultList {
         if self.damaged_lines.is_empty() && !is_suggested {
             self.add(
                 at.unwrap_or(self.text.len()),
-                Fault::new(self.codes.missing, object, "nothing", expected, fix),
+                Diagnostic::new(self.codes.missing, object, "nothing", expected, fix),
             );
         }
     }
 
     /// Adds a fault that another module created, at the position `at`.
-    pub(crate) fn add_external(&mut self, at: usize, key: &str, mut fault: Fault) {
+    pub(crate) fn add_external(&mut self, at: usize, key: &str, mut fault: Diagnostic) {
         fault.object = format!("{}: {}", self.object(key, at), fault.object);
         self.add(at, fault);
     }
@@ -184,9 +190,9 @@ impl FaultList {
     }
 
     /// Returns the value if there are no faults, or else all faults in file order.
-    pub(crate) fn finish<T>(mut self, value: Option<T>) -> Result<T, Faults> {
+    pub(crate) fn finish<T>(mut self, value: Option<T>) -> Result<T, Diagnostics> {
         self.faults.sort_by_key(|(at, _)| *at);
-        let faults = Faults(self.faults.into_iter().map(|(_, fault)| fault).collect());
+        let faults = Diagnostics(self.faults.into_iter().map(|(_, fault)| fault).collect());
         match value {
             Some(value) => faults.or(value),
             None => {
@@ -196,7 +202,7 @@ impl FaultList {
         }
     }
 
-    fn add(&mut self, at: usize, fault: Fault) {
+    fn add(&mut self, at: usize, fault: Diagnostic) {
         // Drop faults that are only side effects of a syntax error: those on a line with such an error, and those at offset 0,
         // which the parser gives to the placeholder for a value that it could not read.
         let is_placeholder = at == 0 && !self.damaged_lines.is_empty();
@@ -262,8 +268,8 @@ pub(super) mod tests {
     use super::*;
 
     /// Formats each fault as its code, its object and the value that was found.
-    pub(crate) fn lines(faults: &Faults) -> Vec<String> {
-        let line = |fault: &Fault| format!("{} {} | {}", fault.code, fault.object, fault.found);
+    pub(crate) fn lines(faults: &Diagnostics) -> Vec<String> {
+        let line = |fault: &Diagnostic| format!("{} {} | {}", fault.code, fault.object, fault.found);
         faults.0.iter().map(line).collect()
     }
 

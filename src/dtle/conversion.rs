@@ -1,7 +1,7 @@
 //! The state of a conversion: the job.toml being generated, and the warnings and faults found in the DTLE file.
 
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::job::job_file::JobFile;
 
 /// Maximum number of faults to list. A file with more warnings than this is refused.
@@ -12,7 +12,7 @@ pub(super) struct Conversion {
     pub file: JobFile,
     /// The options that have no effect, each as its line, its name and the reason.
     ignored: Vec<(usize, String, String)>,
-    faults: Vec<(usize, Fault)>,
+    faults: Vec<(usize, Diagnostic)>,
     /// Whether messages include line numbers. False for a one-line job, because the `nomad` command sends a job as one line of
     /// JSON, whose line number says nothing about the user's file.
     cites_lines: bool,
@@ -46,11 +46,11 @@ impl Conversion {
             return;
         }
         let object = option_at(option, line, self.cites_lines);
-        self.faults.push((line, Fault::new(code, object, found, "", fix)));
+        self.faults.push((line, Diagnostic::new(code, object, found, "", fix)));
     }
 
     /// Returns the generated job.toml, a mapping from its lines to those of the DTLE file, and the warnings.
-    pub(super) fn finish(mut self) -> Result<(String, Vec<usize>, Vec<Finding>), Faults> {
+    pub(super) fn finish(mut self) -> Result<(String, Vec<usize>, Vec<Diagnostic>), Diagnostics> {
         if self.file.is_full() {
             self.refuse(
                 1,
@@ -60,7 +60,7 @@ impl Conversion {
             );
         }
         self.faults.sort_by_key(|(line, _)| *line);
-        Faults(self.faults.into_iter().map(|(_, fault)| fault).collect()).or(())?;
+        Diagnostics(self.faults.into_iter().map(|(_, fault)| fault).collect()).or(())?;
         self.ignored.sort();
         self.ignored.dedup();
         let mut head = JobFile::default();

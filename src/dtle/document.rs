@@ -1,7 +1,7 @@
 //! A Nomad job as a tree in which each value records its line number. The typed getters track which keys have been read.
 
 use peer_replication::diagnostic::nearest_name::nearest;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::REDACTED;
 use peer_replication::serialization::read_entries;
 use serde_json::Value;
@@ -278,8 +278,8 @@ fn wrong_type(node: &DocumentNode, key: &str, form: &str, conversion: &mut Conve
     );
 }
 
-pub(super) fn syntax_fault(line: usize, found: &str) -> Fault {
-    Fault::new(
+pub(super) fn syntax_fault(line: usize, found: &str) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::JobFileSyntax,
         format!("line {line}"),
         found,
@@ -302,7 +302,7 @@ impl LineIndex {
 }
 
 /// Reads a job, with or without the `Job` object of Nomad's API around it.
-pub(super) fn read_json(text: &str) -> Result<DocumentNode, Fault> {
+pub(super) fn read_json(text: &str) -> Result<DocumentNode, Diagnostic> {
     let raw: &RawValue = serde_json::from_str(text).map_err(|error| syntax_fault(error.line(), &error.to_string()))?;
     let root = json_node(text, &LineIndex::new(text), raw, 0)?;
     let other_format = match (root.get("src_task"), root.get("Tasks")) {
@@ -319,7 +319,7 @@ pub(super) fn read_json(text: &str) -> Result<DocumentNode, Fault> {
         _ => None,
     };
     match other_format {
-        Some((line, found, fix)) => Err(Fault {
+        Some((line, found, fix)) => Err(Diagnostic {
             fix: fix.into(),
             ..syntax_fault(line, found)
         }),
@@ -328,7 +328,7 @@ pub(super) fn read_json(text: &str) -> Result<DocumentNode, Fault> {
 }
 
 /// Converts a raw JSON value to a node. The value borrows from `text`, so its line can be computed from its address.
-fn json_node(text: &str, lines: &LineIndex, raw: &RawValue, depth: usize) -> Result<DocumentNode, Fault> {
+fn json_node(text: &str, lines: &LineIndex, raw: &RawValue, depth: usize) -> Result<DocumentNode, Diagnostic> {
     let line = lines.line(raw.get().as_ptr().addr() - text.as_ptr().addr());
     let invalid = |_| syntax_fault(line, "an invalid string or number");
     let child = |raw| json_node(text, lines, raw, depth + 1);
@@ -338,7 +338,7 @@ fn json_node(text: &str, lines: &LineIndex, raw: &RawValue, depth: usize) -> Res
             let mut json = serde_json::Deserializer::from_str(raw.get());
             let fields: Vec<(String, &RawValue)> = read_entries(&mut json, "an object").map_err(invalid)?;
             let fields = fields.into_iter().map(|(key, raw)| Ok((key, child(raw)?)));
-            NodeContent::Object(fields.collect::<Result<_, Fault>>()?)
+            NodeContent::Object(fields.collect::<Result<_, Diagnostic>>()?)
         }
         Some(b'[') => {
             let items: Vec<&RawValue> = serde_json::from_str(raw.get()).map_err(invalid)?;

@@ -4,7 +4,7 @@ use hcl_edit::Span;
 use hcl_edit::expr::{Expression, ObjectKey};
 use hcl_edit::structure::{Block, Structure};
 use hcl_edit::template::Element;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use serde_json::Value;
 
 use crate::dtle::document::{DocumentNode, LineIndex, NodeContent, syntax_fault};
@@ -40,7 +40,7 @@ const BLOCK_ITEMS_MAX: usize = 5000;
 
 type FieldList = Vec<(String, DocumentNode)>;
 
-pub(super) fn read(text: &str) -> Result<DocumentNode, Fault> {
+pub(super) fn read(text: &str) -> Result<DocumentNode, Diagnostic> {
     let body = hcl_edit::parser::parse_body(text).map_err(|error| syntax_fault(error.location().line(), error.message()))?;
     let reader = HclReader {
         text,
@@ -64,7 +64,7 @@ struct HclReader<'a> {
 
 impl HclReader<'_> {
     /// Converts an HCL block. `is_verbatim` is true inside a task's `config`, whose keys are DTLE's and are not renamed.
-    fn block(&self, block: &Block, is_verbatim: bool) -> Result<DocumentNode, Fault> {
+    fn block(&self, block: &Block, is_verbatim: bool) -> Result<DocumentNode, Diagnostic> {
         let kind = block.ident.as_str();
         let line = self.line(block);
         let mut fields = FieldList::new();
@@ -100,7 +100,7 @@ impl HclReader<'_> {
         })
     }
 
-    fn add_block(&self, parent: &str, block: &Block, is_verbatim: bool, fields: &mut FieldList) -> Result<(), Fault> {
+    fn add_block(&self, parent: &str, block: &Block, is_verbatim: bool, fields: &mut FieldList) -> Result<(), Diagnostic> {
         let kind = block.ident.as_str();
         let node = self.block(block, is_verbatim || kind == "config")?;
         let (key, node) = match (parent, kind) {
@@ -133,7 +133,7 @@ impl HclReader<'_> {
         Ok(())
     }
 
-    fn expression(&self, expression: &Expression) -> Result<DocumentNode, Fault> {
+    fn expression(&self, expression: &Expression) -> Result<DocumentNode, Diagnostic> {
         let line = self.line(expression);
         let content = match expression {
             Expression::Null(_) => NodeContent::Scalar(Value::Null),
@@ -155,7 +155,7 @@ impl HclReader<'_> {
                         self.expression(value.expr())?,
                     ))
                 };
-                NodeContent::Object(object.iter().map(field).collect::<Result<_, Fault>>()?)
+                NodeContent::Object(object.iter().map(field).collect::<Result<_, Diagnostic>>()?)
             }
             _ => return Err(syntax_fault(line, NOT_EVALUATED)),
         };
@@ -163,7 +163,7 @@ impl HclReader<'_> {
     }
 
     /// Keeps an interpolation such as `${node.datacenter}` as it is written.
-    fn template<'e>(&self, elements: impl Iterator<Item = &'e Element>, line: usize) -> Result<NodeContent, Fault> {
+    fn template<'e>(&self, elements: impl Iterator<Item = &'e Element>, line: usize) -> Result<NodeContent, Diagnostic> {
         let mut text = String::new();
         for element in elements {
             let written = element.span().and_then(|span| self.text.get(span)).unwrap_or_default();

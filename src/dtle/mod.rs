@@ -16,8 +16,7 @@ mod two_way;
 
 use std::sync::LazyLock;
 
-use peer_replication::check::finding::Finding;
-use peer_replication::diagnostic::{Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics};
 use peer_replication::job::{JobSpec, StartPoint};
 use regex::Regex;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +35,7 @@ pub(crate) struct ImportedJob {
     /// job.toml, with a comment wherever the meaning differs. It contains the passwords of the original.
     pub text: String,
     /// The options that have no effect, each with its line.
-    pub notes: Vec<Finding>,
+    pub notes: Vec<Diagnostic>,
     /// The name under which DTLE stores the job's position.
     pub dtle_name: String,
     /// The job in the opposite direction; `None` unless the file has `TwoWaySync`.
@@ -59,12 +58,16 @@ pub(crate) fn job_id(text: &str) -> Option<String> {
 ///
 /// # Errors
 /// Every fault of the file, with its line.
-pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJob, Faults> {
+pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJob, Diagnostics> {
     import_until(text, start, &CancellationToken::new())
 }
 
 /// Like [`import`], but fails early once `cancel` is cancelled.
-pub(crate) fn import_until(text: &str, start: Option<&StartPoint>, cancel: &CancellationToken) -> Result<ImportedJob, Faults> {
+pub(crate) fn import_until(
+    text: &str,
+    start: Option<&StartPoint>,
+    cancel: &CancellationToken,
+) -> Result<ImportedJob, Diagnostics> {
     let job = read(text)?;
     let mut forward = convert(text, &job, Direction::Forward, start, cancel)?;
     if forward.spec.has_loop_guard() {
@@ -79,7 +82,7 @@ fn convert(
     direction: Direction,
     start: Option<&StartPoint>,
     cancel: &CancellationToken,
-) -> Result<ImportedJob, Faults> {
+) -> Result<ImportedJob, Diagnostics> {
     let mut conversion = Conversion::new(text);
     let mut fields = Fields::new(job, &mut conversion);
     let id = fields.text("ID", &mut conversion);
@@ -112,16 +115,12 @@ fn convert(
 
 /// Adds a note to faults found in the converted job. The note explains that they refer to job.toml keys, which do not appear in
 /// the user's DTLE file.
-fn with_key_note(mut faults: Faults) -> Faults {
-    for fault in faults.0.iter_mut().filter(|fault| !fault.fix.is_empty()) {
-        fault.fix = fault.fix.map(|fix| {
-            format!("{fix} (keys are shown as in job.toml; docs/guides/dtle.md lists the corresponding DTLE options)")
-        });
-    }
+fn with_key_note(faults: Diagnostics) -> Diagnostics {
     faults
+        .map(|fault| fault.with_detail("keys are shown as in job.toml; docs/guides/dtle.md lists the corresponding DTLE options"))
 }
 
-fn read(text: &str) -> Result<DocumentNode, Fault> {
+fn read(text: &str) -> Result<DocumentNode, Diagnostic> {
     if is_json(text) {
         document::read_json(strip_bom(text))
     } else {

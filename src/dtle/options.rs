@@ -244,8 +244,7 @@ fn start(options: &mut Fields<'_>, given: Option<&StartPoint>, conversion: &mut 
             .key("start", if only_copy.is_some() { "snapshot-only" } else { "snapshot" }),
         Some((line, _, Some(start))) => conversion.file.at(*line).key("start", start),
         Some((line, option, None)) => {
-            let fix = "set Gtid instead, to the transactions that the target already has. To get that set, take the source's \
-                GTID set and remove the GtidStart transaction and all later transactions with the same server UUID";
+            let fix = "set Gtid instead, to the source's GTID set without the GtidStart transaction and all later ones of the same server UUID";
             conversion.refuse(*line, option, "an option that `peer` does not have", fix);
         }
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use thiserror::Error;
 
 use crate::transport::error::TransportError;
@@ -51,44 +51,44 @@ pub enum GossipError {
 }
 
 impl GossipError {
-    pub fn fault(&self) -> Fault {
+    pub fn diagnostic(&self) -> Diagnostic {
         match self {
-            Self::ValueTooLong { key, found, expected } => Fault::new(
+            Self::ValueTooLong { key, found, expected } => Diagnostic::new(
                 ErrorCode::GossipValueTooLong,
                 format!("`{key}` of this peer"),
                 format!("{found} bytes"),
                 format!("at most {expected} bytes"),
                 "shorten the value in cluster.toml",
             ),
-            Self::BadKey { key } => Fault::new(
+            Self::BadKey { key } => Diagnostic::new(
                 ErrorCode::GossipKeyInvalid,
                 format!("gossip key `{key}`"),
                 "characters other than printable ASCII",
                 "printable ASCII",
                 "rename the key",
             ),
-            Self::TotalTooLong { found, expected } => Fault::new(
+            Self::TotalTooLong { found, expected } => Diagnostic::new(
                 ErrorCode::GossipStateTooLarge,
                 "the state that this peer publishes",
                 format!("{found} bytes"),
                 format!("at most {expected} bytes"),
                 "shorten `meta` in cluster.toml, or run fewer tasks on this peer (`capacity`)",
             ),
-            Self::Protocol { .. } | Self::Silent { .. } => Fault::new(
+            Self::Protocol { .. } | Self::Silent { .. } => Diagnostic::new(
                 ErrorCode::TableExchangeIncomplete,
                 "exchange of the job table",
                 self.to_string(),
                 "a completed exchange",
                 "No action needed: the exchange is retried within seconds. Check the other peer's log if this persists.",
             ),
-            Self::TableTooLong { found, expected } => Fault::new(
+            Self::TableTooLong { found, expected } => Diagnostic::new(
                 ErrorCode::JobTableTooLarge,
                 "exchange of the job table",
                 format!("{found} jobs, including purged jobs"),
                 format!("at most {expected}"),
                 "use fewer job names in one cluster",
             ),
-            Self::Transport(error) => error.fault(),
+            Self::Transport(error) => error.diagnostic(),
         }
     }
 }

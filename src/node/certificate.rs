@@ -42,7 +42,9 @@ pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sen
         match certificate.reload() {
             Ok(true) => info!("now serving the renewed certificate"),
             Ok(false) => {}
-            Err(error) => warn!(error = %error.fault(), "cannot reload the certificate; still serving the previous certificate"),
+            Err(error) => {
+                warn!(error = %error.diagnostic(), "cannot reload the certificate; still serving the previous certificate")
+            }
         }
         report_end();
     }

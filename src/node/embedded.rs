@@ -10,7 +10,7 @@ use peer_flow::login::secrets::KnownPassword;
 use peer_mysql::connector::Connector;
 use peer_mysql::verify::comparison::await_applied;
 use peer_replication::check::Checks;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{Incarnation, JobId};
 use peer_replication::job::JobSpec;
 use peer_replication::stream::{TransactionId, TransactionSet};
@@ -62,7 +62,7 @@ impl EmbeddedPeer {
             parse_cluster(text, Some(folder.path()), &Overrides::default(), "peer-copy").map_err(CommandError::failed)?;
         config.is_embedded = true;
         let key = ClusterKey::generate().and_then(|key| key.save(&config.key_file));
-        key.map_err(|error| CommandError::failed(error.fault()))?;
+        key.map_err(|error| CommandError::failed(error.diagnostic()))?;
         let connector = connector.with_secrets(config.secrets.clone().with_passwords(passwords));
         let parts = RunningNode::start(&config, connector, &Mode::Start, None, &ports()).await?;
         parts.supervisor.enter(PeerStage::Serving).await;
@@ -108,13 +108,13 @@ impl EmbeddedPeer {
     ) -> Result<Option<TransactionId>, CommandError> {
         let applied = runs::applied(&self.parts.handle, &first_incarnation(spec));
         let waited = await_applied(&applied, &executed).await;
-        waited.map_err(|error| CommandError::failed(Fault::new(error.code(), "target", error.message(), "", error.fix())))?;
+        waited.map_err(|error| CommandError::failed(error.diagnostic()))?;
         let feed = self.parts.handle.me().verify_feeds().get(&first_incarnation(spec));
         Ok(feed.and_then(|feed| feed.last_change()))
     }
 
     /// Begins to compare all tables in the background, each as soon as it is copied. The returned future yields the report.
-    pub(crate) fn compare(&self, spec: &JobSpec) -> impl Future<Output = Result<VerifyReport, Fault>> + use<> {
+    pub(crate) fn compare(&self, spec: &JobSpec) -> impl Future<Output = Result<VerifyReport, Diagnostic>> + use<> {
         let peer = self.parts.handle.clone();
         let job = spec.name.clone();
         let request = VerifyRequest {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use peer_cluster::membership::LinkPath;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{error, info, warn};
@@ -35,7 +35,7 @@ const UNREACHED_INTERVAL: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// A member rejected this peer, or either peer cannot be dialed at its configured address.
-pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(), Fault> {
+pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(), Diagnostic> {
     let deadline = Instant::now() + WAIT_MAX;
     let mut is_silent = false;
     while Instant::now() < deadline {
@@ -43,7 +43,7 @@ pub(crate) async fn await_member(me: &PeerContext, seeds: &[String]) -> Result<(
             match timeout_at(deadline, connect(me, seed)).await {
                 Ok(Ok(Some(stream))) => return check_addresses(me, seed, stream).await,
                 Ok(Err(error @ (TransportError::KeyMismatch { .. } | TransportError::Refused { .. }))) => {
-                    return Err(error.fault());
+                    return Err(error.diagnostic());
                 }
                 Ok(Err(error)) => {
                     is_silent = true;
@@ -135,7 +135,7 @@ fn is_forwarded(me: &PeerContext, stream: &Stream) -> bool {
 
 /// Checks that this peer and the seed can dial each other's `advertise.peer`, where it is set. A seed that does not respond is
 /// inconclusive, and is not an error.
-async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Result<(), Fault> {
+async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Result<(), Diagnostic> {
     let own = me.configured_address().map(|own| own.to_string()).unwrap_or_default();
     let call_back = async {
         stream.send(&Request::CallBack { address: own.clone() }).await?;
@@ -158,7 +158,7 @@ async fn check_addresses(me: &PeerContext, seed: &str, mut stream: Stream) -> Re
         "start {peer} with an --advertise address that the other peers can reach, and open that port. If {peer} is behind NAT \
          and only dials out, omit --advertise"
     );
-    Err(Fault::new(
+    Err(Diagnostic::new(
         ErrorCode::AdvertisedAddressUnreachable,
         "advertised address",
         found,

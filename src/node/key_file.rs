@@ -62,7 +62,7 @@ pub(super) async fn watch(
             }
             Ok(None) => {}
             Err(error) => {
-                error!(error = %error.fault(), "cannot load the changed key file; this peer continues with its current key")
+                error!(error = %error.diagnostic(), "cannot load the changed key file; this peer continues with its current key")
             }
         }
         judged = now;

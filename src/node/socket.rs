@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use nix::unistd::Group;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use tokio::net::UnixListener;
 use tracing::warn;
 
@@ -16,7 +16,7 @@ use crate::config::cluster::Config;
 const DRAFT_FOLDER: &str = ".socket";
 
 /// Listens on the Unix socket in `data_dir`, replacing any socket left by an earlier process.
-pub(super) fn listen(config: &Config) -> Result<UnixListener, Fault> {
+pub(super) fn listen(config: &Config) -> Result<UnixListener, Diagnostic> {
     let group = config.access.group.as_deref().map(group_id).transpose()?;
     let path = config.socket();
     let listener = bind(&config.data_dir, &path, group).map_err(|error| {
@@ -28,7 +28,7 @@ pub(super) fn listen(config: &Config) -> Result<UnixListener, Fault> {
                 &format!("usermod -aG {name} USER"),
             );
         }
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::SocketUnavailable,
             format!("socket {}", path.display()),
             error.to_string(),
@@ -42,7 +42,7 @@ pub(super) fn listen(config: &Config) -> Result<UnixListener, Fault> {
     Ok(listener)
 }
 
-fn group_id(name: &str) -> Result<u32, Fault> {
+fn group_id(name: &str) -> Result<u32, Diagnostic> {
     let group = Group::from_name(name).ok().flatten();
     group
         .map(|group| group.gid.as_raw())
@@ -50,8 +50,8 @@ fn group_id(name: &str) -> Result<u32, Fault> {
 }
 
 /// Builds the fault for a socket that could not be assigned to the group. `command` is the suggested fix.
-fn unusable_group(name: &str, found: &str, command: &str) -> Fault {
-    Fault::new(
+fn unusable_group(name: &str, found: &str, command: &str) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::AccessGroupUnusable,
         format!("`access.group` = \"{name}\""),
         found,

@@ -15,7 +15,7 @@ use peer_cluster::supervision::PeerStage;
 use peer_flow::disk::{RelayFolder, SpillFolder};
 use peer_flow::metrics::Metrics;
 use peer_mysql::connector::Connector;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Generation, NodeId};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -65,7 +65,7 @@ const LOOPS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout at shutdown for writing the last job table changes to disk (1 s) and pushing them to the other peers (1.5 s).
 const BROADCAST_TIMEOUT: Duration = Duration::from_millis(2500);
 
-fn refuse(fault: Fault) -> CommandError {
+fn refuse(fault: Diagnostic) -> CommandError {
     CommandError::failed(fault)
 }
 
@@ -122,18 +122,18 @@ fn overrides_of(flags: &NodeFlags, mode: &Mode) -> Overrides {
 fn read_key(config: &Config, mode: &Mode) -> Result<ClusterKey, CommandError> {
     let path: &Path = &config.key_file;
     if path.exists() {
-        return ClusterKey::load(path).map_err(|error| refuse(error.fault()));
+        return ClusterKey::load(path).map_err(|error| refuse(error.diagnostic()));
     }
     if *mode == Mode::Start && config.is_key_file_default {
         let made = ClusterKey::generate().and_then(|key| key.save(path).map(|()| key));
-        let key = made.map_err(|error| refuse(error.fault()))?;
+        let key = made.map_err(|error| refuse(error.diagnostic()))?;
         terminal::eprint_line(&format!(
             "created a new cluster key: {} (copy it to every peer that will join)",
             path.display()
         ));
         return Ok(key);
     }
-    Err(refuse(Fault::new(
+    Err(refuse(Diagnostic::new(
         ErrorCode::KeyFileMissing,
         format!("key file {}", path.display()),
         "no such file",
@@ -240,14 +240,13 @@ fn address(listener: &TcpListener) -> String {
 /// Binds a TCP listener. `name` is the listener's key under `[listen]`, and also the name of its command-line flag.
 async fn bind(name: &str, address: SocketAddr) -> Result<TcpListener, CommandError> {
     TcpListener::bind(address).await.map_err(|error| {
-        refuse(Fault::new(
+        refuse(Diagnostic::new(
             ErrorCode::ListenerPortUnavailable,
             format!("listen.{name} {address}"),
             error.to_string(),
             "a free TCP port on this machine",
             format!(
-                "stop the process that uses the port, or choose another with --{name} HOST:PORT (port 0 selects any free port). \
-                 A second peer on the same machine needs its own --data-dir, --listen, --admin and --http"
+                "choose another port with --{name} HOST:PORT. A second peer on the same machine needs its own --data-dir, --listen, --admin and --http"
             ),
         ))
     })
@@ -285,7 +284,7 @@ impl RunningNode {
         if is_loopback {
             return Ok(ListenSocket::Tcp(listener));
         }
-        let tls = self.certificate.server_config().map_err(|error| refuse(error.fault()))?;
+        let tls = self.certificate.server_config().map_err(|error| refuse(error.diagnostic()))?;
         Ok(ListenSocket::Tls(listener, tls))
     }
 
@@ -299,7 +298,7 @@ impl RunningNode {
     ) -> Result<Self, CommandError> {
         create_data_dir(&config.data_dir).map_err(|error| {
             let what = format!("data_dir {}", config.data_dir.display());
-            refuse(Fault::new(
+            refuse(Diagnostic::new(
                 ErrorCode::DataDirUnusable,
                 what,
                 error.to_string(),
@@ -308,23 +307,23 @@ impl RunningNode {
             ))
         })?;
         let key = read_key(config, mode)?;
-        key.check_owner(&config.name).map_err(|error| refuse(error.fault()))?;
+        key.check_owner(&config.name).map_err(|error| refuse(error.diagnostic()))?;
         let new_id = NodeId(ports.random_hex(16));
         let store = Store::open(&config.data_dir, || new_id)
             .and_then(|store| store.started_at(ports.clock.wall_ms() / 1000))
-            .map_err(|error| refuse(error.fault()))?;
+            .map_err(|error| refuse(error.diagnostic()))?;
         let spill = SpillFolder::open(&config.data_dir)
-            .map_err(|error| refuse(error.fault()))?
+            .map_err(|error| refuse(error.diagnostic()))?
             .limited_to(config.spill_bytes);
         let (node, generation) = store.identity();
-        let known = store.known_peers().map_err(|error| refuse(error.fault()))?;
+        let known = store.known_peers().map_err(|error| refuse(error.diagnostic()))?;
         let seeds: Vec<String> = config.seeds.iter().chain(&known).cloned().collect();
         let cluster_id = key.cluster_id();
-        let own = store.cluster_of(&cluster_id).map_err(|error| refuse(error.fault()))?;
+        let own = store.cluster_of(&cluster_id).map_err(|error| refuse(error.diagnostic()))?;
         if own != cluster_id {
             let path = config.key_file.clone();
             let found = cluster_id;
-            return Err(refuse(KeyError::OtherCluster { path, found, own }.fault()));
+            return Err(refuse(KeyError::OtherCluster { path, found, own }.diagnostic()));
         }
         let endpoint_config = EndpointConfig {
             advertise: config
@@ -335,11 +334,11 @@ impl RunningNode {
             memory_bytes: config.memory_bytes,
             revoked: AccessStore::new(&store)
                 .revocations()
-                .map_err(|error| refuse(error.fault()))?,
+                .map_err(|error| refuse(error.diagnostic()))?,
             ..EndpointConfig::new(config.listen_peer, node.clone(), key.clone(), config.cluster_name.clone())
         };
-        let certificate = certificate::load(config, &key).map_err(|error| refuse(error.fault()))?;
-        let (endpoint, incoming) = Endpoint::bind(endpoint_config).map_err(|error| refuse(error.fault()))?;
+        let certificate = certificate::load(config, &key).map_err(|error| refuse(error.diagnostic()))?;
+        let (endpoint, incoming) = Endpoint::bind(endpoint_config).map_err(|error| refuse(error.diagnostic()))?;
         let own = endpoint.advertise_addr().to_string();
         let expects_others = seeds.iter().any(|seed| *seed != own);
         let (first_sync, has_synced) = watch::channel(FirstSync::default());
@@ -353,7 +352,10 @@ impl RunningNode {
             endpoint,
             connector,
             spill,
-            relays: RelayFolder::new(&config.data_dir, &store.relay_key().map_err(|error| refuse(error.fault()))?),
+            relays: RelayFolder::new(
+                &config.data_dir,
+                &store.relay_key().map_err(|error| refuse(error.diagnostic()))?,
+            ),
         };
         let me = PeerContext::new(config, args);
         let parts = Self::start_actors(me, ports.clone(), Arc::new(store), incoming, certificate).await?;
@@ -419,14 +421,14 @@ impl RunningNode {
 
     /// Waits until gossip reveals an older running peer with the same identity, which means that this peer's `data_dir` is a
     /// copy. Then deletes the identity, so that this peer gets a new one at its next start.
-    pub(super) async fn clone_detected(&self) -> Fault {
+    pub(super) async fn clone_detected(&self) -> Diagnostic {
         let original = self.me.membership().original().await;
         let fix = match self.store.forget_identity() {
             Ok(()) => "restart this peer with a unique name; it will get a new identity",
             Err(_) => "remove peer.redb from this peer's data_dir, and restart the peer",
         };
         let found = format!("the directory is a copy of the data_dir of the peer running at {original}");
-        Fault::new(ErrorCode::DataDirCloned, "data_dir", found, "", fix)
+        Diagnostic::new(ErrorCode::DataDirCloned, "data_dir", found, "", fix)
     }
 
     /// Waits until this peer is asked to leave, and returns whether it leaves permanently or for a restart.
@@ -483,7 +485,7 @@ fn start_job_table(
     supervisor: &Supervisor,
     pushing: &LoopGroup,
 ) -> Result<JobTable, CommandError> {
-    let mut loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.fault()))?;
+    let mut loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.diagnostic()))?;
     for bad in &loaded.quarantined {
         warn!(job = %bad.name, error = %bad.reason,
             "cannot read a job record; the record is kept unchanged, and the job does not run");
@@ -514,8 +516,8 @@ fn start_job_table(
 }
 
 fn start_access(me: &PeerContext, store: &Arc<Store>, loops: &LoopGroup) -> Result<SharedAccess, CommandError> {
-    let tokens = Tokens::open(AccessStore::new(store)).map_err(|error| refuse(error.fault()))?;
-    let (audit, writer) = AuditLog::open(AccessStore::new(store)).map_err(|error| refuse(error.fault()))?;
+    let tokens = Tokens::open(AccessStore::new(store)).map_err(|error| refuse(error.diagnostic()))?;
+    let (audit, writer) = AuditLog::open(AccessStore::new(store)).map_err(|error| refuse(error.diagnostic()))?;
     let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
     let revocations = Revocations::new(AccessStore::new(store), me.endpoint().revocations().clone());
     let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
@@ -551,7 +553,7 @@ fn start_gossip(
         cluster_name: config.cluster_name.clone(),
         interval: GOSSIP_INTERVAL,
     };
-    Membership::start(gossip, endpoint).map_err(|error| refuse(error.fault()))
+    Membership::start(gossip, endpoint).map_err(|error| refuse(error.diagnostic()))
 }
 
 #[cfg(test)]

@@ -165,7 +165,7 @@ impl AcceptContext {
                     error,
                     TransportError::KeyMismatch { .. } | TransportError::Nameless { .. } | TransportError::Revoked { .. }
                 ) {
-                    let fault = error.fault();
+                    let fault = error.diagnostic();
                     self.refusals.log(addr, fault.code, &error.to_string());
                 }
                 return;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::{fmt, fs};
 
 use data_encoding::BASE64;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{ClusterId, NodeId};
 use peer_schema::stable_hash::hex256;
 use rcgen::{
@@ -106,13 +106,13 @@ impl KeyError {
         }
     }
 
-    pub fn fault(&self) -> Fault {
+    pub fn diagnostic(&self) -> Diagnostic {
         let object = |path: &Path| format!("key_file {}", path.display());
         let copy = "copy cluster.key from a cluster member, or create a key with `peer keygen`";
         let pem = "a PEM file created by `peer keygen`";
         match self {
-            Self::Missing { path } => Fault::new(ErrorCode::KeyFileMissing, object(path), "no such file", pem, copy),
-            Self::Unusable { path, reason } => Fault::new(
+            Self::Missing { path } => Diagnostic::new(ErrorCode::KeyFileMissing, object(path), "no such file", pem, copy),
+            Self::Unusable { path, reason } => Diagnostic::new(
                 ErrorCode::KeyFileUnusable,
                 object(path),
                 reason,
@@ -120,11 +120,11 @@ impl KeyError {
                 "check the owner and mode of the file",
             ),
             Self::NoCertificate { path, reason } => {
-                Fault::new(ErrorCode::KeyFileWithoutCertificate, object(path), reason, pem, copy)
+                Diagnostic::new(ErrorCode::KeyFileWithoutCertificate, object(path), reason, pem, copy)
             }
             Self::NoPrivateKey { path } => {
                 let found = "no private key that matches the first certificate";
-                Fault::new(
+                Diagnostic::new(
                     ErrorCode::KeyFileWithoutPrivateKey,
                     object(path),
                     found,
@@ -134,7 +134,7 @@ impl KeyError {
             }
             Self::BadClusterId { path, found } => {
                 let expected = "the line `cluster-id: …` as written by `peer keygen --rotate`";
-                Fault::new(
+                Diagnostic::new(
                     ErrorCode::KeyFileClusterIdCorrupt,
                     object(path),
                     found,
@@ -147,9 +147,8 @@ impl KeyError {
                     "a key of cluster {own}, because the target databases identify the cluster's jobs by \
                     this id"
                 );
-                let fix = "restore the old file and rotate it with `peer keygen --rotate --out FILE`, or add a `cluster-id: ` line \
-                     with the expected id to the file. To move this peer to another cluster, start it with an empty data_dir";
-                Fault::new(
+                let fix = "restore the old file and rotate it with `peer keygen --rotate --out FILE`; only a peer with an empty data_dir can join another cluster";
+                Diagnostic::new(
                     ErrorCode::KeyFileOfOtherCluster,
                     object(path),
                     format!("the key of cluster {found}"),
@@ -160,7 +159,7 @@ impl KeyError {
             Self::PeerKey { name, expected } => {
                 let fix = "create and rotate keys on the machine that has cluster.key; `peer keygen --peer NAME` creates the key for \
                      a peer";
-                Fault::new(
+                Diagnostic::new(
                     ErrorCode::KeyFileWrongPurpose,
                     "key file",
                     format!("the peer key of `{name}`"),
@@ -171,7 +170,7 @@ impl KeyError {
             Self::Exists { path } => {
                 let fix = "use the existing key, or write the new key to another file with `--out`; peers that have the old \
                     cluster key will reject the new key";
-                Fault::new(
+                Diagnostic::new(
                     ErrorCode::KeyFileExists,
                     object(path),
                     "the file already exists",
@@ -179,7 +178,7 @@ impl KeyError {
                     fix,
                 )
             }
-            Self::Make { what, reason } => Fault::new(
+            Self::Make { what, reason } => Diagnostic::new(
                 ErrorCode::KeyGenerationFailed,
                 *what,
                 reason,
@@ -663,7 +662,7 @@ mod tests {
             parse(certificate),
             parse(&foreign),
         ]
-        .map(|loaded| loaded.expect_err("refused").fault().code);
+        .map(|loaded| loaded.expect_err("refused").diagnostic().code);
         assert_eq!(
             codes,
             [
@@ -721,7 +720,7 @@ mod tests {
     fn malformed_cluster_id_is_quoted_in_error() {
         let key = ClusterKey::generate().expect("random").rotated().expect("random");
         let damaged = pem_of(&key).replace(&key.cluster_id().0, "12ab");
-        let fault = parse(&damaged).expect_err("refused").fault();
+        let fault = parse(&damaged).expect_err("refused").diagnostic();
         assert_eq!(
             (fault.code, fault.found.as_str()),
             (ErrorCode::KeyFileClusterIdCorrupt, "12ab")

@@ -16,8 +16,7 @@ use peer_cluster::job_table::TaskReport;
 use peer_replication::apply::TargetInspection;
 use peer_replication::check::{CheckReport, CheckRequest, TablesPlan};
 use peer_replication::cutover::{ServerCommand, ServerReply};
-use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Disposition, Fault};
+use peer_replication::diagnostic::{Diagnostic, Disposition};
 use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
 use peer_replication::job::{ErrorReport, JobSpec, PreparedWait};
 use peer_replication::scope::JobScope;
@@ -179,7 +178,7 @@ pub enum SourceToSink {
         /// The source server's clock, microseconds since 1970.
         source_now_us: u64,
         /// Why the job must not be reported as up to date, even if it has applied all of `executed`.
-        doubt: Option<Json<Redactable>>,
+        doubt: Option<Json<Diagnostic>>,
     },
     /// The source task ended; nothing follows.
     Failed {
@@ -271,7 +270,7 @@ pub enum Response {
     Version {
         version: String,
     },
-    Refused(Json<Fault>),
+    Refused(Json<Diagnostic>),
     /// Response to `ExamineSource`: why the job cannot start; `None` if no problem is known.
     Examined(Json<Option<ErrorReport>>),
     /// Response to `Drain`. The responding peer has saved the new setting to disk.

@@ -26,7 +26,7 @@ fn with_json(before: &str, json: &str, behind: &str) -> String {
 }
 
 const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]},"scope":null,"acknowledged":null,"next_scope":null,"skips_backlog":false,"unfinished":"","skips":"","target_uuid":""}"#;
-const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
+const FAULT: &str = r#"{"code":"PEER1701","severity":"fail","object":"o","found":"f","expected":"e","fix":"x"}"#;
 const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;
 
 const RESUMPTION: &str = r#"{"executed":"","position":{"file":"b.1","offset":4},"acknowledged":null,"tables":{"len":0,"changed":{}},"copy":[],"catalog":{"collations":{},"ghosts":[],"skipped":[],"abandoned":[]}}"#;
@@ -59,8 +59,8 @@ fn spec_json() -> String {
     serde_json::to_string(&spec()).expect("a spec serializes")
 }
 
-fn fault() -> Fault {
-    Fault::new(ErrorCode::JobNotRunningHere, "o", "f", "e", "x")
+fn fault() -> Diagnostic {
+    Diagnostic::new(ErrorCode::JobNotRunningHere, "o", "f", "e", "x")
 }
 
 fn report() -> ErrorReport {
@@ -222,7 +222,7 @@ proptest! {
             prop_assert_eq!(round_trip(&message), Ok(message));
         }
         for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded, Disposition::Unavailable] {
-            let report = Json::new(ErrorReport { text: a.clone().into(), ..report() });
+            let report = Json::new(ErrorReport { at: a.clone(), ..report() });
             let message = SourceToSink::Failed { report, disposition };
             prop_assert_eq!(round_trip(&message), Ok(message));
         }
@@ -236,7 +236,7 @@ proptest! {
     fn control_and_gossip_messages_round_trip(a: String, bytes: Vec<u8>) {
         let request = Request::Status { job: JobName(a.clone()) };
         prop_assert_eq!(round_trip(&request), Ok(request));
-        let refused = Response::Refused(Json::new(Fault { found: a.clone().into(), ..fault() }));
+        let refused = Response::Refused(Json::new(Diagnostic { found: a.clone().into(), ..fault() }));
         for message in [Response::Version { version: a.clone() }, refused] {
             prop_assert_eq!(round_trip(&message), Ok(message));
         }

@@ -183,10 +183,11 @@ fn suggested_grants(peer: &TestPeer, job: &str) -> Vec<String> {
     assert_eq!(status["state"], "failed", "{status:#}");
     let newest = &status["errors"][0];
     let faults = newest["faults"].as_array().cloned().unwrap_or_else(|| vec![newest.clone()]);
-    let fixes = faults.iter().map(|fault| fault["fix"].as_str().unwrap().to_owned());
-    let grants: Vec<String> = fixes
-        .filter_map(|fix| fix.find("GRANT ").map(|at| fix[at..].to_owned()))
-        .collect();
+    let steps = faults
+        .iter()
+        .filter_map(|fault| fault["action"]["steps"].as_array())
+        .flatten();
+    let grants: Vec<String> = steps.map(|step| step["statement"].as_str().unwrap().to_owned()).collect();
     assert!(!grants.is_empty(), "no GRANT is told: {status:#}");
     grants
 }

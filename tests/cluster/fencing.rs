@@ -75,7 +75,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let inspected = ownership_of(&fixture).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
-            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
+            matches!(&refusal, Err(Error::Unsuitable(refusal)) if refusal.found.contains("peer-meta version 2")),
             "{refusal:?}"
         );
     }
@@ -560,7 +560,7 @@ async fn missing_create_privilege_is_a_fatal_error() {
         (error.code().to_string().as_str(), error.disposition()),
         ("PEER1305", Disposition::Fatal)
     );
-    assert!(error.fix().contains("grant"), "{error:?}");
+    assert!(error.fix().sentence().contains("grant"), "{error:?}");
     assert_eq!(
         (wrong.code().to_string().as_str(), wrong.disposition()),
         ("PEER1304", Disposition::Replace)

@@ -95,7 +95,7 @@ fn store_cannot_be_opened_twice() {
     let first = open(dir.path());
     let error = refused(dir.path());
     assert!(matches!(error, StoreError::InUse { .. }), "{error}");
-    assert!(error.fault().to_string().contains("another peer uses this data_dir"));
+    assert!(error.diagnostic().to_string().contains("another peer uses this data_dir"));
     first.put_jobs(&[(&JobName("orders".into()), &json!({}))]).unwrap();
     drop(first);
     assert_eq!(
@@ -137,7 +137,7 @@ fn corrupt_file_is_reported_and_left_untouched() {
         fs::write(&file, &bytes).unwrap();
         let error = refused(dir.path());
         assert!(matches!(error, StoreError::Damaged { .. }), "{what}: {error}");
-        let text = error.fault().to_string();
+        let text = error.diagnostic().to_string();
         assert!(
             text.contains("peer.redb") && text.contains("move the file away"),
             "{what}: {text}"

@@ -73,7 +73,10 @@ fn conflict_pauses_the_job_until_the_row_is_repaired() {
         text.starts_with("row id = 5 of ") && text.contains(".a is missing on the target"),
         "{failure:#}"
     );
-    assert!(fix.contains(&format!("peer conflicts {}", cluster.job.name)), "{failure:#}");
+    assert!(
+        fix.contains(&format!("peer resync {} --table", cluster.job.name)),
+        "{failure:#}"
+    );
     assert_eq!(
         cluster.text(&servers().target, "SELECT v FROM {}.a WHERE id = 4"),
         "d",

@@ -468,6 +468,6 @@ async fn rejected_row_error_names_its_transaction() {
         matches!(&error, Error::InTransaction { gtid, .. } if *gtid == format!("{SOURCE_UUID}:13")),
         "{error}"
     );
-    assert!(error.fix().contains("peer skip JOB"), "{}", error.fix());
+    assert_eq!(error.diagnostic().subjects.transaction, Some(format!("{SOURCE_UUID}:13")));
     assert_eq!(target.progress().executed, gtids("1-12"), "what was before it is there");
 }

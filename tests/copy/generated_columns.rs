@@ -96,7 +96,7 @@ fn virtual_column_that_cannot_be_computed_can_be_omitted() {
     cluster.submit();
     let status = cluster.await_state("failed").to_string();
     assert!(
-        status.contains("`head`") && status.contains("omit the column from `columns`"),
+        status.contains("`head`") && status.contains("correct the row on the source"),
         "{status}"
     );
     cluster.cli(&["purge", "uncomputable", "--yes"]);

@@ -33,7 +33,7 @@ fn assert_arrives(cluster: &TestCluster, gtids: &str, rows: &str) {
 
 fn await_reason(cluster: &TestCluster, words: &str) {
     cluster.await_status(words, |status| {
-        status["headline"].as_str().is_some_and(|text| text.contains(words))
+        status["problem"]["detail"].as_str().is_some_and(|text| text.contains(words))
     });
 }
 

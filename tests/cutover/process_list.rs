@@ -29,7 +29,7 @@ async fn count_statements(server: Server) -> Result<usize, Error> {
 
 async fn assert_refused_until_fixed(server: Server) {
     let error = count_statements(server).await.unwrap_err();
-    server.run(&[error.fault().fix.reveal()]).await;
+    server.run(&[error.diagnostic().fix.sentence().reveal()]).await;
     assert_eq!(count_statements(server).await.unwrap(), STATEMENTS);
 }
 

@@ -5,6 +5,6 @@ mod live_updates;
 mod promises;
 mod retry;
 mod start_positions;
-mod suggested_fixes;
+
 mod table_selection;
 mod target_commands;

@@ -16,7 +16,11 @@ const EQUAL_LIMIT: Duration = Duration::from_secs(15);
 fn failure(cluster: &TestCluster) -> String {
     let status = cluster.await_state("failed");
     let text = status["errors"][0]["text"].as_str().unwrap_or_default().to_owned();
-    format!("{text}; {}", status["reason"].as_str().unwrap_or_default())
+    format!(
+        "{text}; {}; {}",
+        status["reason"].as_str().unwrap_or_default(),
+        status["failure"]["fix"]
+    )
 }
 
 fn assert_contains(text: &str, words: &[&str]) {
@@ -184,7 +188,7 @@ fn p10_resubmit_after_purge_requires_empty_target_tables() {
     });
 
     assert_eq!(cluster.submit_unchecked()["result"], "accepted");
-    assert_contains(&failure(&cluster), &["table", ".t", "existing rows", "TRUNCATE"]);
+    assert_contains(&failure(&cluster), &["table", ".t", "existing rows", "RENAME TABLE"]);
     cluster.on_target(&["TRUNCATE TABLE {}.t"]);
     cluster.job_command("restart");
     let again = cluster.await_state("streaming");

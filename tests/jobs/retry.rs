@@ -369,7 +369,7 @@ fn downtime_counts_from_the_last_outage_of_a_recurring_error() {
     submit(&cluster, &user, &[], str::to_owned);
     cluster.await_state("streaming");
     let downtime_s = |status: &Value| {
-        let (_, since) = status["headline"].as_str()?.split_once("has not been running since ")?;
+        let (_, since) = status["headline"].as_str()?.split_once("has not run since ")?;
         since.split_once('(')?.1.split_once(" s)")?.0.parse::<u64>().ok()
     };
     let outage = |seconds: u64| {

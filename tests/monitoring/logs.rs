@@ -130,12 +130,7 @@ fn errors_with_values() -> Vec<Error> {
     };
     let mut errors = vec![
         server(1644, text()).in_transaction(&gtid()),
-        Error::NotReplicable {
-            gtid: gtid(),
-            found: value(),
-            expected: String::new(),
-            fix: String::new().into(),
-        },
+        Error::not_replicable(gtid(), value(), String::new(), String::new()),
         Error::DdlFailed {
             missing_table: None,
             gtid: gtid(),
@@ -161,16 +156,17 @@ fn errors_with_values() -> Vec<Error> {
 #[test]
 fn errors_never_reveal_row_values() {
     for error in errors_with_values() {
-        let fault = error.fault();
+        let fault = error.diagnostic();
         let error = FlowError::from(error);
         let sent = serde_json::to_string(&error.report(String::new())).unwrap();
         let received: ErrorReport = serde_json::from_str(&sent).unwrap();
         let shown = format!(
             "{error} {error:?} {fault} {fault:?} {received:?} {} {}",
-            received.text, received.fix
+            received.text(),
+            received.diagnostics.primary().fix
         );
         assert!(!shown.contains(VALUE), "{shown}");
-        assert!(received.text.reveal().contains(VALUE), "{shown}");
+        assert!(received.text().reveal().contains(VALUE), "{shown}");
     }
 }
 
@@ -178,7 +174,7 @@ fn errors_never_reveal_row_values() {
 fn redaction_keeps_error_numbers_and_safe_messages() {
     assert_eq!(
         server(1062, VALUE.into()).to_string(),
-        "`db:3306` answered error 1062 to a write: [redacted]"
+        "`db:3306` returned error 1062 (a write): [redacted]"
     );
     assert!(
         server(1045, "Access denied for user 'repl'".into())

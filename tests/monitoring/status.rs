@@ -112,7 +112,7 @@ fn status_names_the_blocking_session() {
     let status = await_status(peer, "locks-other", "the holder of the row is named", waits_for(session));
     let headline = status["headline"].as_str().expect("a sentence");
     assert!(
-        headline.contains(&format!("is waiting for a lock held by session {session} of root@")),
+        headline.contains(&format!("is waiting for a lock held by session {session}.")),
         "{headline}"
     );
     run("COMMIT");
@@ -201,7 +201,7 @@ fn resubmitted_job_does_not_inherit_old_errors() {
         status["errors"][0]["code"] == "PEER1301"
     });
     let headline = failing["headline"].as_str().unwrap();
-    assert!(headline.contains("cannot reach the target"), "{headline}");
+    assert!(headline.contains("cannot connect to the database"), "{headline}");
     peer.json(&["purge", &cluster.job.name, "--yes"]).unwrap();
     cluster.submit();
     cluster.await_status("the next one is well", |status| status["caught_up"] == true);
@@ -223,7 +223,7 @@ fn failure_is_shown_as_one_sentence_one_detail_and_one_fix() {
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
     cluster.await_state("failed");
     let screen = screen(&cluster);
-    for part in ["VALUES (?, ?)", "peer skip"] {
+    for part in ["VALUES (?, ?)", "peer resync"] {
         assert_eq!(screen.matches(part).count(), 1, "{part}: {screen}");
     }
     assert!(

@@ -51,7 +51,11 @@ fn check_inspects_both_servers_and_warns_about_a_single_peer() {
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
     println!("{text}");
     assert!(text.contains("0 FAIL"), "{text}");
-    assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    // Statements are not wrapped, so that they can be pasted.
+    assert!(
+        text.lines().all(|line| line.chars().count() <= 80 || line.ends_with(';')),
+        "{text}"
+    );
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, SourceFacts};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::JobSpec;
 
 use super::fixture::{CheckFixture, now_us};
@@ -36,8 +36,8 @@ async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
         .unwrap()
 }
 
-fn findings_with_code<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
-    findings.iter().filter(|finding| finding.id == id).collect()
+fn findings_with_code<'a>(findings: &'a [Diagnostic], id: &str) -> Vec<&'a Diagnostic> {
+    findings.iter().filter(|finding| finding.code == id).collect()
 }
 
 /// A job of so many tables, each with a foreign key to the one before, and a check.

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckPart, CheckRequest, ReplicaIds, SourceFacts};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::JobSpec;
 
 use crate::support::schema::TestSchema;
@@ -174,7 +174,7 @@ impl CheckFixture {
     }
 
     /// Everything that both sides tell with the case's job and facts.
-    pub async fn check(&self, case: &Case) -> Vec<Finding> {
+    pub async fn check(&self, case: &Case) -> Vec<Diagnostic> {
         let mut spec = self.spec.clone();
         (case.spec)(&mut spec);
         let question = CheckRequest {
@@ -208,7 +208,7 @@ impl CheckFixture {
     }
 
     /// Seeds the misconfiguration, checks, applies the fix, checks again, and cleans up. Returns the finding, or what is wrong with it.
-    pub async fn verdict(&self, case: &Case) -> Result<Finding, String> {
+    pub async fn verdict(&self, case: &Case) -> Result<Diagnostic, String> {
         let outcome = self.tried(case).await;
         let mut undone = Ok(());
         for (on, statement) in &case.after {
@@ -219,31 +219,34 @@ impl CheckFixture {
         outcome.and_then(|finding| undone.map(|()| finding))
     }
 
-    async fn tried(&self, case: &Case) -> Result<Finding, String> {
+    async fn tried(&self, case: &Case) -> Result<Diagnostic, String> {
         for (on, statement) in &case.before {
             self.run(*on, std::slice::from_ref(statement)).await?;
         }
         let findings = self.check(case).await;
         let says = self.expand(&case.says);
-        let is_it = |finding: &&Finding| {
-            finding.id == case.id
+        let is_it = |finding: &&Diagnostic| {
+            finding.code == case.id
                 && finding.severity == case.severity
                 && (finding.found.reveal().contains(&says) || finding.object.contains(&says))
         };
         let Some(found) = findings.iter().find(is_it) else {
-            let with_code: Vec<&Finding> = findings.iter().filter(|finding| finding.id == case.id).collect();
+            let with_code: Vec<&Diagnostic> = findings.iter().filter(|finding| finding.code == case.id).collect();
             return Err(format!("nothing of {:?} that says `{says}`: {with_code:?}", case.severity));
         };
         if found.severity > Severity::Ok && (found.expected.is_empty() || found.fix.is_empty()) {
             return Err(format!("without what is expected or a fix: {found:?}"));
         }
         if case.is_fixed {
-            let fix: Vec<String> = statements(found.fix.reveal()).into_iter().map(str::to_owned).collect();
+            let fix: Vec<String> = statements(found.fix.sentence().reveal())
+                .into_iter()
+                .map(str::to_owned)
+                .collect();
             self.run(case.fixed_on, &fix).await?;
             let findings = self.check(case).await;
             if let Some(still) = findings
                 .iter()
-                .find(|one| one.id == case.id && one.object == found.object && one.severity > Severity::Ok)
+                .find(|one| one.code == case.id && one.object == found.object && one.severity > Severity::Ok)
             {
                 return Err(format!("after `{}` it is still {still:?}", found.fix));
             }

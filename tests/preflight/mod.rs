@@ -18,8 +18,8 @@ mod unsupported_servers;
 use peer_cluster::check::cluster;
 use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckPart, CheckRequest, ClockReading};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use support::servers;
 
 use fixture::{Case, CheckFixture, case};
@@ -33,13 +33,13 @@ async fn well_configured_servers_pass_all_checks() {
     let fixture = CheckFixture::new("fine").await;
     let findings = fixture.check(&Case::default()).await;
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
-    let bad: Vec<&Finding> = findings
+    let bad: Vec<&Diagnostic> = findings
         .iter()
-        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_WARNINGS.iter().any(|id| finding.id == *id))
-        .filter(|finding| !(is_target_older && finding.id == "PEER1819"))
+        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_WARNINGS.iter().any(|id| finding.code == *id))
+        .filter(|finding| !(is_target_older && finding.code == "PEER1819"))
         .collect();
     assert!(bad.is_empty(), "{bad:#?}");
-    let mut ids: Vec<String> = findings.iter().map(|finding| finding.id.to_string()).collect();
+    let mut ids: Vec<String> = findings.iter().map(|finding| finding.code.to_string()).collect();
     ids.sort_unstable();
     ids.dedup();
     assert!(ids.len() >= 35, "only {}: {ids:?}", ids.len());
@@ -138,7 +138,7 @@ async fn all_missing_source_startup_options_are_reported() {
     ] {
         let found = findings
             .iter()
-            .find(|finding| finding.id == id && finding.severity == severity);
+            .find(|finding| finding.code == id && finding.severity == severity);
         let found = found.unwrap_or_else(|| panic!("no {id} {severity:?}: {findings:#?}"));
         println!(
             "{id:<9} {:<5} {:<46} {}: {}",
@@ -148,8 +148,8 @@ async fn all_missing_source_startup_options_are_reported() {
             found.found
         );
     }
-    let bad = findings.iter().find(|finding| finding.id == "PEER1354").unwrap();
-    odd.run(&fixture::statements(bad.fix.reveal().split(" --").next().unwrap()))
+    let bad = findings.iter().find(|finding| finding.code == "PEER1354").unwrap();
+    odd.run(&fixture::statements(bad.fix.sentence().reveal().split(" --").next().unwrap()))
         .await;
     let findings = check_source(
         &Connector::for_command(),
@@ -162,14 +162,14 @@ async fn all_missing_source_startup_options_are_reported() {
     let bad = |id| {
         findings
             .iter()
-            .any(|finding| finding.id == id && finding.severity > Severity::Ok)
+            .any(|finding| finding.code == id && finding.severity > Severity::Ok)
     };
     assert!(!bad("PEER1354"), "{findings:#?}");
     let as_target = case("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
     let finding = fixture.verdict(&as_target.warns("OFF")).await.unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}: {}",
-        finding.id,
+        finding.code,
         finding.severity.as_str(),
         "a target without a binlog",
         finding.object,
@@ -196,7 +196,7 @@ async fn clock_skew_is_reported_with_its_direction() {
     let finding = cluster::check_clock_skew(&readings).unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}",
-        finding.id,
+        finding.code,
         finding.severity.as_str(),
         "a peer's clock 5 s late",
         finding.found

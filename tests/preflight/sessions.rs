@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope};
-use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::database::Secret;
 use peer_replication::stream::TransactionSet;
 
@@ -12,15 +12,17 @@ use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRol
 use crate::support::servers::servers;
 use crate::support::target::with_connector;
 
-fn finding_with_code<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
+fn finding_with_code<'a>(findings: &'a [Diagnostic], id: &str) -> &'a Diagnostic {
     findings
         .iter()
-        .find(|finding| finding.id == id)
+        .find(|finding| finding.code == id)
         .unwrap_or_else(|| panic!("no {id}: {findings:#?}"))
 }
 
-fn tell(name: &str, finding: &Finding) {
-    let Finding { id, object, found, .. } = finding;
+fn tell(name: &str, finding: &Diagnostic) {
+    let Diagnostic {
+        code: id, object, found, ..
+    } = finding;
     println!("{id:<9} {:<5} {name:<46} {object}: {found}", finding.severity.as_str());
 }
 
@@ -119,7 +121,7 @@ async fn missing_privilege_to_kill_other_sessions_is_reported() {
     tell(case.name, found);
     let mut new = as_user(&fixture.user).await.unwrap();
     let refused = new.query_drop(format!("KILL CONNECTION {}", old.id())).await.is_err();
-    run(&statements(&found.fix)).await;
+    run(&statements(&found.fix.sentence())).await;
     new.disconnect().await.unwrap();
     let after = fixture.check(&case).await;
     let after = finding_with_code(&after, "PEER1831").clone();
@@ -178,7 +180,7 @@ async fn checks_pass_while_statements_contain_an_emoji() {
     let replica_check = finding_with_code(&findings, "PEER1815");
     assert_eq!(replica_check.severity, Severity::Warn, "{replica_check:?}");
 
-    servers().target.run(&[replica_check.fix.reveal()]).await;
+    servers().target.run(&[replica_check.fix.sentence().reveal()]).await;
     let findings = fixture.check(&Case::default()).await;
     assert_eq!(finding_with_code(&findings, "PEER1815").severity, Severity::Ok);
 }

@@ -3,8 +3,8 @@
 use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckPart, CheckRequest};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -124,16 +124,16 @@ async fn unsupported_server_reports_only_its_version() {
             .await
             .unwrap();
         for findings in [source.findings, target.findings] {
-            let about_server = |finding: &&Finding| finding.severity == Severity::Fail && finding.id != "PEER1364";
-            let bad: Vec<&Finding> = findings.iter().filter(about_server).collect();
+            let about_server = |finding: &&Diagnostic| finding.severity == Severity::Fail && finding.code != "PEER1364";
+            let bad: Vec<&Diagnostic> = findings.iter().filter(about_server).collect();
             assert_eq!(bad.len(), 1, "{bad:#?}");
             println!(
                 "{} {}: {}, expected {}",
-                bad[0].id, bad[0].object, bad[0].found, bad[0].expected
+                bad[0].code, bad[0].object, bad[0].found, bad[0].expected
             );
             assert_eq!(
                 (
-                    bad[0].id.to_string().as_str(),
+                    bad[0].code.to_string().as_str(),
                     bad[0].found.reveal(),
                     bad[0].expected.as_str()
                 ),

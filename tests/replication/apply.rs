@@ -808,7 +808,7 @@ async fn nonempty_or_mismatched_target_table_is_refused() {
             )
             .await
         {
-            assert!(matches!(error, Error::Unsuitable { .. }), "{error:?}");
+            assert!(matches!(error, Error::Unsuitable(_)), "{error:?}");
             refusals.push(error.to_string());
             server
                 .run(&[

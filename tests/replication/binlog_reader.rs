@@ -626,7 +626,7 @@ async fn statement_format_writes_are_refused_unless_provably_unrelated() {
         run(&["SET SESSION binlog_format = 'STATEMENT'".into(), statement]).await;
         let mut reader = open(from, table.clone(), 40 + u32::try_from(at).unwrap()).await;
         let error = refusal(&mut reader).await;
-        let shown = format!("{}; {}", error.message().reveal(), error.fault().fix.reveal());
+        let shown = format!("{}; {}", error.message().reveal(), error.diagnostic().fix.sentence().reveal());
         assert!(shown.contains(&text) && !shown.contains("private"), "{shown}");
         assert_eq!(error.disposition(), Disposition::Fatal);
     }

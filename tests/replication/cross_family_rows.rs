@@ -186,7 +186,7 @@ fn uncomputable_virtual_column_is_verified_and_named_by_the_copy() {
     cluster.cli(&["resync", "families", "--table", &cluster.expand("{}.t"), "--yes"]);
     let status = cluster.await_state("failed").to_string();
     assert!(
-        status.contains("generated column `x`") && status.contains("omit the column"),
+        status.contains("generated column `x`") && status.contains("correct the row"),
         "{status}"
     );
 }

@@ -313,7 +313,10 @@ fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
     }
     // The operator has not waited for the job, and the server no longer sends transactions without GTIDs.
     cluster.job_command("resume");
-    assert_mentions(&cluster.await_state("failed").to_string(), &["set gtid_mode = ON_PERMISSIVE"]);
+    assert_mentions(
+        &cluster.await_state("failed").to_string(),
+        &["SET GLOBAL gtid_mode = ON_PERMISSIVE"],
+    );
     cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
     cluster.job_command("restart");
     cluster.await_rows(servers().target, "0target,1a,2a,3a,4a");
@@ -406,14 +409,11 @@ fn assert_commands_accept_positions(source: &str) {
     cluster.await_rows(servers().target, "3a,4xa,6a,7a");
 
     cluster.on_source(&["UPDATE {}.t SET v = 'lost' WHERE id = 1", "INSERT INTO {}.t VALUES (8, 'a')"]);
-    let failed = cluster
-        .await_status("the missing row stops the job", |status| !status["failure"].is_null())
-        .to_string();
-    let (_, rest) = failed.split_once("peer skip flavors ").unwrap_or_else(|| panic!("{failed}"));
+    let failed = cluster.await_status("the missing row stops the job", |status| !status["failure"].is_null());
     cluster.cli(&[
         "skip",
         "flavors",
-        rest.split(' ').next().unwrap(),
+        failed["failure"]["gtid"].as_str().unwrap(),
         "--reason",
         "the backup has it",
     ]);

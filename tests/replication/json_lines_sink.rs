@@ -13,8 +13,7 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, OwnershipStore, Sink, SinkMeter, SinkReporter, StreamEnd};
 use peer_mysql::error::Error;
 use peer_replication::apply::{ConflictList, TargetInspection};
-use peer_replication::check::finding::Finding;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
 use peer_replication::job::{JobSpec, SinkPhase};
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
@@ -219,7 +218,7 @@ impl JsonLines {
                 }
             }
             Item::Resync(_) | Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) | Item::ReversePosition(_) => {
-                let fault = Fault::new(ErrorCode::Unknown(0), "file", item.kind(), "rows", "");
+                let fault = Diagnostic::new(ErrorCode::Unknown(0), "file", item.kind(), "rows", "");
                 return Err(FlowError::from(fault));
             }
         }
@@ -236,7 +235,7 @@ impl Sink for JsonLines {
         spec.clone()
     }
 
-    async fn precheck(_: &Files, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(_: &Files, _: &JobSpec) -> Result<Vec<Diagnostic>, FlowError> {
         Ok(Vec::new())
     }
 

@@ -9,7 +9,7 @@ use peer::actors::sink::args::{SinkArgs, SinkEvent};
 use peer::actors::sink::task as sink_task;
 use peer::transport::message::SourceToSink;
 use peer_mysql::sink::{Target, TargetSpec};
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Diagnostic, Disposition};
 use peer_replication::ids::{Epoch, Generation, NodeId};
 use peer_replication::job::{ErrorReport, JobSpec, SinkPhase, SinkStatus};
 use peer_replication::ownership::AcquireRequest;
@@ -200,12 +200,12 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
         status
             .reason
             .as_ref()
-            .is_some_and(|reason| reason.starts_with("start delayed "))
+            .is_some_and(|reason| reason.one_line().starts_with("start delayed "))
     };
     let status = harness.until("held", held).await;
-    let reason = status.reason.unwrap_or_default();
+    let reason = status.reason.unwrap();
     assert!(
-        reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", harness.args.request.job.name)),
+        reason.found.contains("the last 2 peers") && reason.fix.sentence().contains("`peer restart "),
         "{reason}"
     );
     let mut countdown = Some(reason);
@@ -301,17 +301,12 @@ async fn transactions_are_grouped_only_under_backlog() {
 #[ignore = "needs MySQL"]
 async fn only_fatal_source_errors_stop_the_job() {
     let (_bed, mut harness) = start(GROUP_BYTES).await;
-    let report = |class, code: &str| ErrorReport {
-        at: String::new(),
-        class,
-        code: code.parse().unwrap(),
-        text: "no".into(),
-        fix: "do".into(),
-        remedy: None,
-        faults: Vec::new(),
-        summary: None,
-        gtid: None,
-        repeated: None,
+    let report = |class, code: &str| {
+        ErrorReport::new(
+            String::new(),
+            class,
+            Diagnostic::stating(code.parse().unwrap(), "source", "no", "do"),
+        )
     };
     for (class, code) in [(Disposition::Retry, "PEER1302"), (Disposition::Fatal, "PEER1305")] {
         let mut source = harness.subscribed().await;
@@ -330,7 +325,7 @@ async fn only_fatal_source_errors_stop_the_job() {
                 status
                     .reason
                     .as_ref()
-                    .is_some_and(|reason| reason.starts_with("no (source task on `"))
+                    .is_some_and(|reason| reason.one_line().starts_with("no (source task on `"))
             };
             harness.until("the status says what failed", why).await;
         }

@@ -297,7 +297,7 @@ async fn source_missing_applied_transactions_is_refused() {
     let report = subscription.failure().await;
     assert_eq!(report.class, Disposition::Fatal);
     assert!(
-        report.code == "PEER1323" && report.text.to_string().contains("it lacks 3 transactions"),
+        report.code() == "PEER1323" && report.text().to_string().contains("it lacks 3 transactions"),
         "{report:?}"
     );
 }
@@ -357,7 +357,7 @@ async fn missing_table_is_reported() {
     let mut subscription = subscribe(job_spec(&schema, &["nowhere"]), Progress::default()).await;
     let report = subscription.failure().await;
     assert_eq!(report.class, Disposition::Fatal);
-    assert!(report.text.contains("nowhere"), "{report:?}");
+    assert!(report.text().contains("nowhere"), "{report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

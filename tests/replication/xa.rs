@@ -303,7 +303,10 @@ fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
     };
     let status = await_job(&cluster, "the job says what it waits for", names_it);
     assert!(
-        status["headline"].as_str().unwrap().contains("its XID: X'6f6c64',X'',1"),
+        status["problem"]["fix"]
+            .as_str()
+            .unwrap()
+            .contains("its XID: X'6f6c64',X'',1"),
         "{status:#}"
     );
     commit(&cluster, "'old'");

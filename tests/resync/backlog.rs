@@ -138,7 +138,7 @@ fn p14_archive_keeps_its_backlog_after_a_schema_change_to_a_lost_table() {
         "INSERT INTO {}.fresh VALUES (9)",
         "DELETE FROM {}.fresh",
     ]);
-    cluster.await_failure("PEER1321");
+    cluster.await_failure("PEER1327");
     resync(&cluster, &cluster.job.name, &[]);
     cluster.await_caught_up(&["t"]);
     assert_eq!(cluster.target_number("SELECT id FROM {}.fresh"), 9);

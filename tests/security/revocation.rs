@@ -35,7 +35,7 @@ async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
         .request(address, &Request::Ping)
         .await
         .expect_err("the thief is refused");
-    assert_eq!(error.fault().code, "PEER1210", "{error}");
+    assert_eq!(error.diagnostic().code, "PEER1210", "{error}");
 }
 
 fn typed<T: DeserializeOwned>(value: Value) -> Json<T> {
@@ -174,7 +174,7 @@ async fn p8_revoked_key_is_refused_everywhere_even_after_restarts() {
     }
     let answer = peers.any().json(&["node", "revoke", "lost", "--force"]).unwrap();
     assert_eq!(answer["silent"], json!(["absent"]));
-    assert_eq!(open.recv::<Response>().await.unwrap_err().fault().code, "PEER1210");
+    assert_eq!(open.recv::<Response>().await.unwrap_err().diagnostic().code, "PEER1210");
     assert_refused(&thief, address(&peers, "one")).await;
 
     block_in_place(|| peers.restart_all());

@@ -101,7 +101,7 @@ async fn unverified_server_does_not_get_the_password() {
         assert!(!received_password(&server), "TLS {has_tls}, {tls:?}: it heard the password");
         assert_eq!(refused.code(), "PEER2085", "{refused}");
         assert_eq!(
-            refused.fix().starts_with("certificate = \"sha256:"),
+            refused.fix().sentence().starts_with("certificate = \"sha256:"),
             has_tls,
             "{}",
             refused.fix()
@@ -149,7 +149,10 @@ async fn server_verified_by_certificate_or_ca_gets_the_password() {
         .expect_err("is not proven");
     let digits = server.certificate();
     assert!(
-        refused.fix().contains(&format!("certificate = \"sha256:{digits}\"")),
+        refused
+            .fix()
+            .sentence()
+            .contains(&format!("certificate = \"sha256:{digits}\"")),
         "{}",
         refused.fix()
     );

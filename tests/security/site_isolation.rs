@@ -146,7 +146,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
                 break report;
             }
         };
-        assert_eq!(report.code, "PEER2089");
+        assert_eq!(report.code(), "PEER2089");
     });
     let audit = cluster.peers.peer("sh").json(&["cluster", "audit"]).unwrap().to_string();
     assert!(

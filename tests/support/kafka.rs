@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::stream::TransactionSet;
 use serde_json::Value;
@@ -42,8 +43,13 @@ impl TestCluster {
 
     /// Runs the commands of Kafka's tools that stand in a text, against the listener that allows everything.
     pub fn run_kafka_commands(&self, text: &str) {
-        for command in text.split("kafka-").skip(1) {
-            let words: Vec<_> = command.split([';', '"']).next().unwrap().split(' ').collect();
+        // JSON has each command twice: in the sentence and as a step.
+        let commands = text
+            .split("kafka-")
+            .skip(1)
+            .map(|rest| rest.split([';', '"', '`']).next().unwrap());
+        for command in commands.unique() {
+            let words: Vec<_> = command.split(' ').collect();
             self.broker()
                 .script("tool", &[&[words[0].trim_end_matches(".sh")], &words[3..]].concat());
         }

@@ -111,8 +111,8 @@ async fn peer_with_another_key_is_refused_on_both_sides() {
     for direction in [("a", "b"), ("b", "a")] {
         let error = refused(config(&new_key(), direction.0), config(&new_key(), direction.1)).await;
         assert!(matches!(error, TransportError::KeyMismatch { .. }), "{error:?}");
-        assert_eq!(error.fault().code, "PEER1201");
-        assert!(error.fault().to_string().contains("key does not match"));
+        assert_eq!(error.diagnostic().code, "PEER1201");
+        assert!(error.diagnostic().to_string().contains("key does not match"));
     }
 }
 
@@ -183,7 +183,7 @@ async fn peer_of_another_cluster_is_refused() {
         },
     )
     .await;
-    let fault = error.fault();
+    let fault = error.diagnostic();
     assert_eq!(fault.code, "PEER1202");
     assert!(fault.found.contains("`prod`") && fault.found.contains("`test`"), "{fault}");
     assert_eq!(error.disposition(), Disposition::Replace);
@@ -197,7 +197,7 @@ async fn peer_of_another_wire_version_is_refused() {
             wire_version,
             ..config(&key, "b")
         };
-        assert_eq!(refused(config(&key, "a"), other).await.fault().code, "PEER1203");
+        assert_eq!(refused(config(&key, "a"), other).await.diagnostic().code, "PEER1203");
     }
 }
 
@@ -348,7 +348,7 @@ async fn unresponsive_address_times_out() {
         let error = opened.expect_err("nobody there");
         assert!(matches!(error, TransportError::TimedOut { .. }), "{error:?}");
         assert_eq!(
-            (error.fault().code.to_string().as_str(), error.disposition()),
+            (error.diagnostic().code.to_string().as_str(), error.disposition()),
             ("PEER1205", Disposition::Retry)
         );
     }
@@ -541,7 +541,7 @@ async fn corrupt_bytes_close_only_their_stream() {
         send.write_all(&damage).await.expect("sent");
         let mut accepted = soon(b_incoming.recv()).await.expect("accepted").stream;
         let error = soon(accepted.recv_frame()).await.expect_err("refused");
-        assert_eq!(error.fault().code, "PEER1208");
+        assert_eq!(error.diagnostic().code, "PEER1208");
         let again = accepted.recv_frame().await.expect_err("stays refused");
         assert_eq!(again.to_string(), error.to_string());
         let TransportError::Wire { source, .. } = error else {
@@ -584,5 +584,5 @@ async fn node_id_must_match_the_certificate() {
     };
     let connection = connecting.await.expect("connected");
     let error = greet(&connection, &local, StreamKind::Control).await.expect_err("refused");
-    assert_eq!(error.fault().code, "PEER1204");
+    assert_eq!(error.diagnostic().code, "PEER1204");
 }

@@ -14,8 +14,7 @@ use peer_flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ReceivedItem, SinkFeedback, SinkMeter};
 use peer_flow::source::{Outgoing, SinkRequests, SourceHeartbeat};
-use peer_replication::diagnostic::{Disposition, ErrorCode};
-use peer_replication::ids::NodeId;
+use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::job::{Compression, DurablePosition, ErrorReport, JobSpec, LinkSpec, SentTotals};
 use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, TransactionId, TransactionSet, TxnPart};
 use peer_schema::row::{Change, Row};
@@ -116,7 +115,7 @@ async fn link(options: Options) -> Link {
     let sender_meter = Arc::clone(&send.meter);
     stages.spawn(sender::run(send, CancellationToken::new()));
     let receive = ReceiverArgs {
-        peer: NodeId("source".into()),
+        peer: "source".into(),
         frames: sink.1,
         acks: sink.0,
         items: to_applier,
@@ -458,18 +457,11 @@ async fn error_report_arrives_after_preceding_data() {
     for number in 1..=10 {
         link.send(txn(number, noise(number, 100))).await;
     }
-    let report = ErrorReport {
-        at: String::new(),
-        class: Disposition::Fatal,
-        code: ErrorCode::MissingPrivilege,
-        text: "binlog purged".into(),
-        fix: "copy again".into(),
-        remedy: None,
-        faults: Vec::new(),
-        summary: None,
-        gtid: None,
-        repeated: None,
-    };
+    let mut report = ErrorReport::new(
+        String::new(),
+        Disposition::Fatal,
+        Diagnostic::stating(ErrorCode::MissingPrivilege, "source", "binlog purged", "copy again"),
+    );
     link.to_sender
         .send(Outgoing::Failed(report.clone()), 100)
         .await
@@ -483,12 +475,13 @@ async fn error_report_arrives_after_preceding_data() {
         ends.push(end.expect("no panic"));
     }
     let reported = ends.iter().find_map(|end| {
-        if let Err(FlowError::Reported { report, .. }) = end {
+        if let Err(FlowError::Reported(report)) = end {
             Some(report)
         } else {
             None
         }
     });
+    report.diagnostics.0[0].subjects.source_peer = Some("source".into());
     assert_eq!(reported.map(|report| &**report), Some(&report));
 }
 

@@ -128,7 +128,7 @@ async fn p8_foreign_key_is_refused_over_tcp() {
     let sites = Sites::start().await;
     let (foreign, _incoming) = bind(&ClusterKey::generate().unwrap(), "foreign");
     let error = foreign.open(sites.firewall.front, StreamKind::Control).await.unwrap_err();
-    assert_eq!(error.fault().code, "PEER1201");
+    assert_eq!(error.diagnostic().code, "PEER1201");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,7 +177,7 @@ async fn tcp_port_in_use_is_reported() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let key = ClusterKey::generate().unwrap();
     let config = EndpointConfig::new(taken.local_addr().unwrap(), NodeId("a".into()), key, "test");
-    let fault = Endpoint::bind(config).map(drop).unwrap_err().fault();
+    let fault = Endpoint::bind(config).map(drop).unwrap_err().diagnostic();
     assert!(fault.code == "PEER1207" && fault.to_string().contains("TCP: "), "{fault}");
 }
 

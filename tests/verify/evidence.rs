@@ -24,9 +24,9 @@ fn insert(cluster: &TestCluster, ids: std::ops::Range<u32>) {
     cluster.on_source(&statements.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-fn await_headline(cluster: &TestCluster, words: &str) -> Value {
+fn await_problem(cluster: &TestCluster, words: &str) -> Value {
     cluster.await_status(words, |status| {
-        status["headline"].as_str().is_some_and(|text| text.contains(words))
+        status["problem"]["detail"].as_str().is_some_and(|text| text.contains(words))
     })
 }
 
@@ -122,7 +122,7 @@ fn unlogged_transactions_stop_the_job() {
     start(&mut cluster, &file);
     cluster.on_source(&[&format!("SET GLOBAL gtid_purged = '+{gtid}'")]);
     insert(&cluster, 0..1);
-    assert!(cluster.await_state("failed").to_string().contains("peer skip"));
+    assert!(cluster.await_state("failed").to_string().contains(gtid));
     cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "it changed no table of the job"]);
     cluster.job_command("restart");
     insert(&cluster, 1..2);
@@ -292,7 +292,7 @@ fn semisynchronous_wait_is_reported() {
     cluster.await_state("streaming");
     cluster.run(&target, &["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
     insert(&cluster, 1..2);
-    assert_eq!(await_headline(&cluster, "semisynchronous replica")["state"], "stalled");
+    assert_eq!(await_problem(&cluster, "semisynchronous replica")["state"], "stalled");
     cluster.run(&target, &["SET GLOBAL rpl_semi_sync_source_enabled = OFF"]);
     cluster.await_rows(target, "1a");
 }
@@ -329,7 +329,7 @@ fn conflicts_are_resolved_individually() {
         "INSERT INTO {}.t VALUES (3, 'c')",
         "INSERT INTO {}.t VALUES (4, 'd')",
     ]);
-    let paused_at = |id: u32, words: &str| await_headline(&cluster, &cluster.expand(&format!("row id = {id} of {{}}.t {words}")));
+    let paused_at = |id: u32, words: &str| await_problem(&cluster, &cluster.expand(&format!("row id = {id} of {{}}.t {words}")));
     for (id, side) in [(1, "source"), (2, "target")] {
         paused_at(id, "already exists");
         cluster.cli(&["resolve", &cluster.job.name, "--keep", side]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::fixtures::spec;
 use peer_replication::ids::{Incarnation, JobName, NodeId};
 use peer_replication::job::SinkStatus;
@@ -87,7 +87,7 @@ impl Fixture {
     pub fn report(&self) -> TaskReport {
         let sink = self.brief.as_ref().map(|brief| SinkStatus {
             phase: brief.phase,
-            reason: brief.error.clone(),
+            reason: (brief.error.as_ref()).map(|text| Diagnostic::stating(ErrorCode::StatementRefused, "target", text, "")),
             lag_ms: brief.lag_ms,
             caught_up: brief.is_caught_up,
             rows_per_s: brief.rows_per_s as f64,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use peer_replication::diagnostic::redactable::{Audience, rendered};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{ClusterId, JobName, NodeId};
 use peer_replication::job::database::Secret;
 use peer_replication::job::document::plain_passwords;
@@ -119,7 +119,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// The file is corrupt, too large, or not a snapshot in this format.
-    pub fn decode(text: &str) -> Result<Self, Fault> {
+    pub fn decode(text: &str) -> Result<Self, Diagnostic> {
         let unfit = |found: &str| {
             refusal(
                 found,
@@ -151,7 +151,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// The first invalid record.
-    pub fn validate_records(&self, now_us: u64) -> Result<(), Fault> {
+    pub fn validate_records(&self, now_us: u64) -> Result<(), Diagnostic> {
         let mut records = self.records.iter();
         let checked = records.try_for_each(|record| record_admission::validate(record, now_us));
         checked.map_err(|found| refusal(&found, "records that a peer has written", "use a different snapshot"))
@@ -161,7 +161,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// The snapshot belongs to another cluster, or would revoke that peer.
-    pub fn check_for(&self, cluster: &ClusterId, peer: &str, mut revocations: RevocationList) -> Result<(), Fault> {
+    pub fn check_for(&self, cluster: &ClusterId, peer: &str, mut revocations: RevocationList) -> Result<(), Diagnostic> {
         if *cluster != self.origin.cluster_id {
             return Err(refusal(
                 &format!("a snapshot of cluster {}", self.origin.cluster_id.0),
@@ -294,8 +294,8 @@ fn running_cutover(record: &JobRecord) -> Option<Cutover> {
     Cutover::all(record).find(|cutover| cutover.phase.is_running())
 }
 
-fn refusal(found: &str, expected: &str, fix: &str) -> Fault {
-    Fault::new(ErrorCode::InvalidSnapshot, "snapshot", found, expected, fix)
+fn refusal(found: &str, expected: &str, fix: &str) -> Diagnostic {
+    Diagnostic::new(ErrorCode::InvalidSnapshot, "snapshot", found, expected, fix)
 }
 
 #[cfg(test)]

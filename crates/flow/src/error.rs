@@ -5,11 +5,10 @@
 use std::time::Duration;
 
 use peer_replication::apply::FoldError;
-use peer_replication::check::finding::{Finding, Severity, faults};
+use peer_replication::check::finding::faults;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault, Faults};
-use peer_replication::ids::NodeId;
-use peer_replication::job::{ErrorReport, Remedy};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, Disposition, ErrorCode, Remedy, Severity};
+use peer_replication::job::ErrorReport;
 use peer_replication::ownership::LostFence;
 use peer_replication::redactable;
 use peer_replication::wire::WireError;
@@ -25,15 +24,14 @@ pub const BUG_ADVICE: &str = "this is a bug or a version mismatch; report it wit
 #[derive(Debug, Error)]
 pub enum FlowError {
     /// An error from a source or target database, of any kind.
-    #[error("{}", .0.message)]
+    #[error("{}", self.message())]
     Database(Box<DatabaseFailure>),
     #[error(transparent)]
     FenceLost(#[from] LostFence),
     /// The connection between the peers failed; the stream is gone.
-    #[error("{message}")]
+    #[error("{}", self.message())]
     Link {
-        message: String,
-        fault: Box<Fault>,
+        diagnostic: Box<Diagnostic>,
         disposition: Disposition,
     },
     /// Data from the other peer cannot be decoded, which makes the stream unusable.
@@ -41,7 +39,7 @@ pub enum FlowError {
     Wire(#[from] WireError),
     /// The source task ended and reported why.
     #[error("{}", self.message())]
-    Reported { peer: NodeId, report: Box<ErrorReport> },
+    Reported(Box<ErrorReport>),
     /// A stream that should carry a frame every second has been silent for too long.
     #[error("no data received from the other peer for {limit:?}, although it should send a frame every second")]
     Silent { limit: Duration },
@@ -69,11 +67,11 @@ pub enum FlowError {
         bytes_max: u64,
     },
     /// A local file operation failed. The file's contents are read from the source again.
-    #[error("{}", format_faults(&.0.fault().into()))]
+    #[error("{}", self.message())]
     Store(#[from] StoreError),
     /// The job or its databases do not meet the requirements. Holds every fault that was detected. Nothing was changed.
-    #[error("{}", format_faults(.0))]
-    Refused(Faults),
+    #[error("{}", self.message())]
+    Refused(Diagnostics),
     /// A database denied access to a job that has never run. The error is reported to the submitter immediately, and is not
     /// retried.
     #[error(transparent)]
@@ -93,14 +91,7 @@ pub enum FlowError {
 /// type.
 #[derive(Debug)]
 pub struct DatabaseFailure {
-    pub code: ErrorCode,
-    pub message: Redactable,
-    /// A shorter form of `message`, if there is one.
-    pub summary: Option<Redactable>,
-    /// The source transaction of a conflict.
-    pub gtid: Option<String>,
-    pub fix: Redactable,
-    pub remedy: Option<Remedy>,
+    pub diagnostic: Diagnostic,
     pub disposition: Disposition,
     /// Whether the server denied access. This can be fixed on the server, without changing the job.
     pub is_denied: bool,
@@ -108,8 +99,8 @@ pub struct DatabaseFailure {
     pub cause: Box<dyn std::error::Error + Send + Sync>,
 }
 
-impl From<Fault> for FlowError {
-    fn from(fault: Fault) -> Self {
+impl From<Diagnostic> for FlowError {
+    fn from(fault: Diagnostic) -> Self {
         Self::Refused(fault.into())
     }
 }
@@ -124,11 +115,12 @@ impl From<FoldError> for FlowError {
 }
 
 impl FlowError {
-    pub fn reported(peer: NodeId, report: ErrorReport) -> Self {
-        Self::Reported {
-            peer,
-            report: Box::new(report),
+    /// Wraps the error of the source task on the peer with this name.
+    pub fn reported(peer: &str, mut report: ErrorReport) -> Self {
+        for diagnostic in &mut report.diagnostics.0 {
+            diagnostic.subjects.source_peer = Some(peer.to_owned());
         }
+        Self::Reported(Box::new(report))
     }
 
     pub fn out_of_order(found: impl Into<String>, expected: &'static str) -> Self {
@@ -158,12 +150,11 @@ impl FlowError {
 
     /// Returns whether every fault can be fixed on the server, without changing the job.
     pub fn is_fixable_on_server(&self) -> bool {
-        let all = |faults: &[Fault]| faults.iter().all(|fault| fault.code.is_fixable_on_server());
+        let all = |faults: &[Diagnostic]| faults.iter().all(|fault| fault.code.is_fixable_on_server());
         match self {
             Self::Database(failure) => failure.is_denied,
             Self::Refused(faults) => all(&faults.0),
-            Self::Reported { report, .. } if report.faults.is_empty() => report.code.is_fixable_on_server(),
-            Self::Reported { report, .. } => all(&report.faults),
+            Self::Reported(report) => all(&report.diagnostics.0),
             _ => false,
         }
     }
@@ -172,7 +163,7 @@ impl FlowError {
         match self {
             Self::FirstStart(_) => Disposition::Fatal,
             Self::Database(failure) if failure.disposition == Disposition::Unavailable => Disposition::Unavailable,
-            Self::Reported { report, .. } if report.class == Disposition::Unavailable => Disposition::Unavailable,
+            Self::Reported(report) if report.class == Disposition::Unavailable => Disposition::Unavailable,
             Self::Refused(_) if self.code() == ErrorCode::TargetReadOnly && self.is_fixable_on_server() => {
                 Disposition::Unavailable
             }
@@ -182,7 +173,7 @@ impl FlowError {
             Self::FenceLost(_) => Disposition::Superseded,
             Self::Link { disposition, .. } => *disposition,
             Self::Wire(error) => error.disposition(),
-            Self::Reported { report, .. } => report.class,
+            Self::Reported(report) => report.class,
             Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } | Self::Died(_) => {
                 Disposition::Retry
             }
@@ -192,155 +183,76 @@ impl FlowError {
         }
     }
 
-    /// Returns the stable error code.
+    /// Describes the error for users. The list is never empty.
+    pub fn diagnostics(&self) -> Diagnostics {
+        let retried =
+            || Action::nothing("The stream is opened again. If this persists, check the network between the two peers.");
+        let (code, fix) = match self {
+            Self::FirstStart(error) => return error.diagnostics(),
+            Self::Database(failure) => return failure.diagnostic.clone().into(),
+            Self::FenceLost(lost) => return lost.diagnostic().into(),
+            Self::Link { diagnostic, .. } => return Diagnostic::clone(diagnostic).into(),
+            Self::Reported(report) => return report.diagnostics.clone(),
+            Self::Refused(diagnostics) => return diagnostics.clone(),
+            Self::Store(error) => return error.diagnostic().into(),
+            Self::Died(reason) => {
+                return Diagnostic::stating(
+                    ErrorCode::TaskDied,
+                    "task",
+                    redactable!("the task died: {}", reason),
+                    BUG_ADVICE,
+                )
+                .into();
+            }
+            Self::Wire(_) => (ErrorCode::MalformedPeerMessage, BUG_ADVICE.into()),
+            Self::OutOfOrder { .. } => (ErrorCode::OutOfOrder, BUG_ADVICE.into()),
+            Self::Completed => (ErrorCode::JobCompleted, Remedy::Automatic.into()),
+            Self::Silent { .. } => (ErrorCode::StreamSilent, retried()),
+            Self::Ended(_) | Self::StageEnded(_) => (ErrorCode::StreamEnded, retried()),
+            Self::StopTimedOut { .. } => (ErrorCode::StopTimedOut, retried()),
+            Self::TooLarge { .. } => (ErrorCode::RowTooLarge, Action::edit_job("exclude the table")),
+            Self::XaTooLarge { .. } => (
+                ErrorCode::XaTooLarge,
+                Action::manual("end the prepared transactions with XA COMMIT or XA ROLLBACK"),
+            ),
+        };
+        Diagnostic::stating(code, "stream", self.to_string(), fix).into()
+    }
+
+    /// Returns the first of [`Self::diagnostics`].
+    pub fn diagnostic(&self) -> Diagnostic {
+        self.diagnostics().primary().clone()
+    }
+
     pub fn code(&self) -> ErrorCode {
-        match self {
-            Self::FirstStart(error) => error.code(),
-            Self::Database(failure) => failure.code,
-            Self::FenceLost(_) => ErrorCode::FenceLost,
-            Self::Link { fault, .. } => fault.code,
-            Self::Reported { report, .. } => report.code,
-            Self::Refused(faults) => faults.0.first().map_or(ErrorCode::OutOfOrder, |fault| fault.code),
-            Self::Wire(_) => ErrorCode::MalformedPeerMessage,
-            Self::Completed => ErrorCode::JobCompleted,
-            Self::Silent { .. } => ErrorCode::StreamSilent,
-            Self::Ended(_) | Self::StageEnded(_) => ErrorCode::StreamEnded,
-            Self::OutOfOrder { .. } => ErrorCode::OutOfOrder,
-            Self::TooLarge { .. } => ErrorCode::RowTooLarge,
-            Self::StopTimedOut { .. } => ErrorCode::StopTimedOut,
-            Self::Died(_) => ErrorCode::TaskDied,
-            Self::XaTooLarge { .. } => ErrorCode::XaTooLarge,
-            Self::Store(error) => error.fault().code,
-        }
+        self.diagnostic().code
     }
 
     /// Returns the error message, including its sensitive parts.
     pub fn message(&self) -> Redactable {
-        match self {
-            Self::FirstStart(error) => error.message(),
-            Self::Database(failure) => failure.message.clone(),
-            Self::Reported { peer, report } => redactable!("{} (source task on `{peer}`)", report.text),
-            Self::Refused(faults) => format_faults(faults),
-            Self::Died(reason) => redactable!("the task died: {}", reason),
-            other => other.to_string().into(),
-        }
+        self.diagnostics().one_line()
     }
 
-    pub fn fix(&self) -> Redactable {
-        match self {
-            Self::FirstStart(error) => error.fix(),
-            Self::Database(failure) => failure.fix.clone(),
-            Self::Reported { report, .. } => report.fix.clone(),
-            Self::Refused(faults) => joined(faults, |fault| fault.fix.clone()),
-            Self::FenceLost(_) => LostFence::FIX.into(),
-            Self::Link { fault, .. } => fault.fix.clone(),
-            Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
-                "No action needed: the job retries automatically. Check the network between the two peers if this persists."
-                    .into()
-            }
-            Self::Wire(_) | Self::OutOfOrder { .. } | Self::Died(_) => BUG_ADVICE.into(),
-            Self::Completed => {
-                "No action needed. `peer purge` removes the job; a new job with start = { gtid = … } can continue from this \
-                 position."
-                    .into()
-            }
-            Self::XaTooLarge { .. } => {
-                "end the prepared transactions with XA COMMIT or XA ROLLBACK, then run `peer restart`".into()
-            }
-            Self::Store(error) => error.fault().fix,
-            Self::TooLarge { .. } => "exclude the table, or keep its rows below the limit".into(),
-        }
-    }
-
-    /// Returns the error report for operators. `at` is the wall-clock time as RFC 3339 UTC.
+    /// `at` is the wall-clock time as RFC 3339 UTC.
     pub fn report(&self, at: String) -> ErrorReport {
-        ErrorReport {
-            at,
-            class: self.disposition(),
-            code: self.code(),
-            text: self.message(),
-            summary: self.summary(),
-            gtid: self.conflict_gtid(),
-            fix: self.fix(),
-            remedy: self.remedy(),
-            faults: self.faults().to_vec(),
-            repeated: None,
-        }
+        ErrorReport::new(at, self.disposition(), self.diagnostics())
     }
 
     /// Like `report`, for an error that ended the sink task on `peer`. If the error concerns a secret, the message names that
     /// peer, because each peer has its own secrets.
     pub fn sink_report(&self, peer: &str, at: String) -> ErrorReport {
         let mut report = self.report(at);
-        if self.is_local_secret_error() {
-            report.edit_text(|text| format!("{text} (sink task on `{peer}`)"));
+        for diagnostic in &mut report.diagnostics.0 {
+            if diagnostic.code.is_secret_error() && diagnostic.subjects.source_peer.is_none() {
+                diagnostic.subjects.sink_peer = Some(peer.to_owned());
+            }
         }
         report
     }
-
-    fn is_local_secret_error(&self) -> bool {
-        match self {
-            Self::FirstStart(error) => error.is_local_secret_error(),
-            Self::Database(failure) => matches!(
-                failure.code,
-                ErrorCode::SecretMissing
-                    | ErrorCode::SecretForOtherDatabase
-                    | ErrorCode::SecretUnusable
-                    | ErrorCode::SecretUseForbidden
-            ),
-            _ => false,
-        }
-    }
-
-    fn summary(&self) -> Option<Redactable> {
-        match self {
-            Self::FirstStart(error) => error.summary(),
-            Self::Database(failure) => failure.summary.clone(),
-            Self::Reported { peer, report } => Some(redactable!("{} (source task on `{peer}`)", report.summary.as_ref()?)),
-            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(faults[0].one_line()),
-            _ => None,
-        }
-    }
-
-    pub fn remedy(&self) -> Option<Remedy> {
-        match self {
-            Self::Reported { report, .. } => report.remedy.clone(),
-            _ if matches!(self.code(), ErrorCode::HistoryChanged | ErrorCode::ProgressLost) => Some(Remedy::Resync),
-            Self::Database(failure) => failure.remedy.clone(),
-            _ => None,
-        }
-    }
-
-    fn conflict_gtid(&self) -> Option<String> {
-        match self {
-            Self::Database(failure) => failure.gtid.clone(),
-            _ => None,
-        }
-    }
-
-    /// Returns the individual faults of a `Refused` error, or those reported by the source task; empty for any other error.
-    fn faults(&self) -> &[Fault] {
-        match self {
-            Self::FirstStart(error) => error.faults(),
-            Self::Refused(faults) => &faults.0,
-            Self::Reported { report, .. } => &report.faults,
-            _ => &[],
-        }
-    }
-}
-
-/// Formats all faults on one line.
-fn format_faults(faults: &Faults) -> Redactable {
-    joined(faults, Fault::one_line)
-}
-
-fn joined(faults: &Faults, part: impl Fn(&Fault) -> Redactable) -> Redactable {
-    let parts: Vec<Redactable> = faults.0.iter().map(part).filter(|part| !part.is_empty()).collect();
-    Redactable::join(&parts, "; ")
 }
 
 /// Fails with all findings of severity `least` or worse.
-pub fn refuse(findings: &[Finding], least: Severity) -> Result<(), FlowError> {
+pub fn refuse(findings: &[Diagnostic], least: Severity) -> Result<(), FlowError> {
     let faults = faults(findings, least);
     if faults.is_empty() {
         return Ok(());
@@ -358,50 +270,42 @@ mod tests {
             at: "2026-01-01T00:00:00Z".into(),
             ..ErrorReport::fatal(ErrorCode::UnexpectedServerReply, "binlog purged", "copy again")
         };
-        let error = FlowError::Reported {
-            peer: NodeId("a".into()),
-            report: Box::new(report),
-        };
+        let error = FlowError::reported("a", report);
         assert_eq!(error.disposition(), Disposition::Fatal);
         let again = error.report("2026-01-01T00:00:01Z".into());
         assert_eq!(
-            (again.code, again.fix.as_str()),
+            (again.code(), again.diagnostics.primary().fix.sentence().as_str()),
             (ErrorCode::UnexpectedServerReply, "copy again")
         );
-        assert!(again.text.contains("binlog purged"));
+        assert!(again.text().contains("binlog purged"));
     }
 
     #[test]
     fn refusal_names_every_fault_and_every_fix() {
-        let fault = |object: &str| Fault::new(ErrorCode::GtidMode, object, "OFF", "ON", format!("SET {object} = ON"));
-        let error = FlowError::Refused(Faults(vec![fault("a"), fault("b")]));
+        let fault = |object: &str| Diagnostic::new(ErrorCode::GtidMode, object, "OFF", "ON", format!("SET {object} = ON"));
+        let error = FlowError::Refused(Diagnostics(vec![fault("a"), fault("b")]));
         let report = error.report(String::new());
-        assert_eq!(report.text, "a: found OFF, expected ON; b: found OFF, expected ON");
-        assert_eq!((report.fix.as_str(), report.faults.len()), ("SET a = ON; SET b = ON", 2));
+        assert_eq!(report.text(), "a: found OFF, expected ON; b: found OFF, expected ON");
+        assert_eq!(report.diagnostics.0, [fault("a"), fault("b")]);
     }
 
     #[test]
     fn plain_fault_omits_found_and_expected() {
-        let fault = Fault::new(ErrorCode::SecretMissing, "database a:1", "no password", "", "set it");
-        let report = FlowError::Refused(Faults(vec![fault])).report(String::new());
-        assert_eq!(report.text.as_str(), "database a:1: no password");
+        let fault = Diagnostic::new(ErrorCode::SecretMissing, "database a:1", "no password", "", "set it");
+        let report = FlowError::Refused(Diagnostics(vec![fault])).report(String::new());
+        assert_eq!(report.text().as_str(), "database a:1: no password");
     }
 
     #[test]
     fn missing_secret_names_the_peer_of_the_sink_task() {
         let text = |code: ErrorCode| {
             let error = FlowError::Database(Box::new(DatabaseFailure {
-                code,
-                message: "no login".into(),
-                summary: None,
-                gtid: None,
-                fix: Redactable::default(),
-                remedy: None,
+                diagnostic: Diagnostic::stating(code, "target", "no login", ""),
                 disposition: Disposition::Replace,
                 is_denied: false,
                 cause: "no login".into(),
             }));
-            error.sink_report("bj-2", String::new()).text.to_string()
+            error.sink_report("bj-2", String::new()).text().to_string()
         };
         assert_eq!(text(ErrorCode::SecretMissing), "no login (sink task on `bj-2`)");
         assert_eq!(text(ErrorCode::LoginRefused), "no login");

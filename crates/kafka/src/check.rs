@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::{check_secret, is_loopback};
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{CheckRequest, TableFacts, overlap};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::TlsMode;
 use peer_replication::job::kafka::KafkaSink;
 use peer_replication::job::kafka::commands::acl_commands;
@@ -24,7 +24,7 @@ use crate::meta_topic;
 use crate::state::fence::FenceRefusal;
 use crate::topics::{self, RequiredTopic};
 
-pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Finding>> {
+pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Diagnostic>> {
     Box::pin(async move {
         let mut check = ClusterCheck {
             connector,
@@ -42,7 +42,7 @@ struct ClusterCheck<'a> {
     connector: &'a KafkaConnector,
     sink: &'a KafkaSink,
     question: &'a CheckRequest,
-    findings: Vec<Finding>,
+    findings: Vec<Diagnostic>,
 }
 
 impl ClusterCheck<'_> {
@@ -210,10 +210,10 @@ impl ClusterCheck<'_> {
     fn note<T>(&mut self, outcome: Result<T, KafkaError>) -> Option<T> {
         let mut finding = match outcome {
             Ok(value) => return Some(value),
-            Err(error) => Finding::from_fault(error.fault()),
+            Err(error) => error.diagnostic(),
         };
-        if finding.id == ErrorCode::KafkaNotAuthorized {
-            finding.fix = format!("{}; `peer grants` prints these commands", acl_commands(self.sink).join("; ")).into();
+        if finding.code == ErrorCode::KafkaNotAuthorized {
+            finding.fix = acl_commands(self.sink).into_iter().map(Action::shell).collect();
         }
         if !self.findings.contains(&finding) {
             self.findings.push(finding);

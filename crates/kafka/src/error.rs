@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use peer_flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
 use peer_replication::ownership::{FenceRow, LostFence};
 use peer_replication::text::format_time;
 use peer_schema::sql::name::TableName;
@@ -47,7 +47,7 @@ pub enum KafkaError {
         name: String,
         found: String,
         /// The command or setting that fixes the topic.
-        fix: String,
+        fix: Action,
     },
     /// Progress that should be in the meta topic is missing. The job does not start over, because that would write every row
     /// twice.
@@ -76,7 +76,7 @@ pub enum KafkaError {
     },
     /// A table was renamed, and the rule for its new name does not match its columns.
     #[error("{0}")]
-    Rules(Fault),
+    Rules(Diagnostic),
     #[error("the output is incomplete: {0}")]
     Stdout(std::io::Error),
     #[error("{0} came out of order")]
@@ -84,98 +84,34 @@ pub enum KafkaError {
 }
 
 impl KafkaError {
-    pub fn fault(&self) -> Fault {
-        let fault = |code, object: &str, expected: &str, fix: &str| Fault::new(code, object, self.to_string(), expected, fix);
+    pub fn diagnostic(&self) -> Diagnostic {
         match self {
             Self::Client(error) => {
-                let (code, expected, fix) = advice(error);
-                Fault::new(code, "Kafka", error.message(), expected, fix)
+                let (code, fix) = advice(error); Diagnostic::new(code, "Kafka", error.message(), "", fix)
             }
-            Self::Secret(error) => error.fault(),
-            Self::FenceLost(_) => fault(ErrorCode::FenceLost, "target", "", LostFence::FIX),
-            Self::ForeignProgress(_) => fault(ErrorCode::ForeignProgress, "target", "", FenceRow::FOREIGN_PROGRESS_FIX),
-            Self::Stdout(_) => fault(
-                ErrorCode::CopyFailed,
-                "standard output",
-                "",
-                "discard the output, and run the command again",
-            ),
-            Self::UnprovenBrokers => fault(
-                ErrorCode::KafkaLoginRefused,
-                "Kafka",
-                "tls = \"verify-identity\", with either a public CA or a `ca` that is pinned in the secret",
-                "use sasl = \"scram-sha-512\", or pass the SHA-256 fingerprint of the CA's certificate to `peer secret set` with \
-                 --certificate",
-            ),
-            Self::UnpinnedCa => fault(
-                ErrorCode::KafkaLoginRefused,
-                "Kafka",
-                "tls = \"verify-identity\", with a `ca` that is pinned in the secret",
-                "set `ca` under [sink] to the pinned CA, or pass the SHA-256 fingerprint of the job's CA to `peer secret set` with \
-                 --certificate",
-            ),
-            Self::NoClientCertificate(_) => fault(
-                ErrorCode::KafkaLoginRefused,
-                "Kafka",
-                "a secret with a certificate and its private key",
-                CLIENT_CERTIFICATE_FIX,
-            ),
-            Self::Topic { name, fix, .. } => fault(
-                ErrorCode::KafkaTopic,
-                &format!("topic {name}"),
-                "a topic that can store the job's records",
-                fix,
-            ),
-            Self::Meta(_) => fault(
-                ErrorCode::KafkaMetaTopic,
-                "meta topic",
-                "this job's own progress, or an empty topic for a new job",
-                "check `brokers`, `meta_topic` and `transactional_id_prefix`. If the job's own topic is damaged, delete it and run \
-                 `peer resync JOB`, which publishes all rows again",
-            ),
+            Self::Secret(error) => error.diagnostic(),
+            Self::FenceLost(lost) => lost.diagnostic(),
+            Self::ForeignProgress(sentence) => FenceRow::foreign_progress_diagnostic(sentence),
+            Self::Stdout(_) => Diagnostic::new(ErrorCode::CopyFailed, "standard output", self.to_string(), "", "discard the output, and run the command again"),
+            Self::UnprovenBrokers => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", "use sasl = \"scram-sha-512\", or pass the SHA-256 fingerprint of the CA's certificate to `peer secret set` with \
+                 --certificate"),
+            Self::UnpinnedCa => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", "set `ca` under [sink] to the pinned CA, or pass the SHA-256 fingerprint of the job's CA to `peer secret set` with \
+                 --certificate"),
+            Self::NoClientCertificate(_) => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", CLIENT_CERTIFICATE_FIX),
+            Self::Topic { name, fix, .. } => Diagnostic::new(ErrorCode::KafkaTopic, format!("topic {name}"), self.to_string(), "", fix.clone()),
+            Self::Meta(_) => Diagnostic::new(ErrorCode::KafkaMetaTopic, "meta topic", self.to_string(), "", Action::manual("check `brokers` and `meta_topic`; if they are right, delete the damaged topic").then(Remedy::ResyncKeepingPosition)),
             Self::Hanging(HangingTransaction {
                 topic,
                 partition,
                 start_offset,
                 ..
-            }) => fault(
-                ErrorCode::KafkaHangingTransaction,
-                &format!("partition {partition} of topic {topic}"),
-                "a commit or abort marker",
-                &format!(
-                    "kafka-transactions.sh --bootstrap-server BROKER abort --topic {topic} --partition {partition} --start-offset {start_offset}; then restart the job and `peer resync` the table"
-                ),
-            ),
-            Self::Format(error) => fault(
-                ErrorCode::KafkaFormat,
-                "records of the job",
-                "tables and rows that the format can hold",
-                &error.fix(),
-            ),
-            Self::Row { gtid, error } => fault(
-                ErrorCode::KafkaFormat,
-                &format!("transaction {gtid}"),
-                "rows that the format and the topic can hold",
-                &error.fix(),
-            ),
-            Self::TooLong { what, .. } => fault(
-                ErrorCode::KafkaTransactionTooLarge,
-                what,
-                "a write that fits in one Kafka transaction",
-                "raise `transaction_timeout` under [sink], or raise `link.rate`; a table without a key is copied in several \
-                 transactions if the job writes TRUNCATE records (debezium.truncates = true)",
-            ),
-            Self::UnknownDefinition { gtid, .. } => fault(
-                ErrorCode::KafkaDdlResultUnknown,
-                &format!("schema change {gtid}"),
-                "an ALTER TABLE in the syntax of MySQL 8.0 to 9.7",
-                &format!(
-                    "report the statement as a bug. To continue, run `peer skip JOB {gtid} --reason TEXT` and restart the job. \
-                     The table is then copied again, and consumers receive no deletes for rows that were deleted in the meantime"
-                ),
-            ),
+            }) => Diagnostic::new(ErrorCode::KafkaHangingTransaction, format!("partition {partition} of topic {topic}"), self.to_string(), "", Action::shell(format!("kafka-transactions.sh --bootstrap-server BROKER abort --topic {topic} --partition {partition} --start-offset {start_offset}")).then(Remedy::ResyncKeepingPosition)),
+            Self::Format(error) => Diagnostic::new(ErrorCode::KafkaFormat, "records of the job", self.to_string(), "", error.fix()),
+            Self::Row { gtid, error } => Diagnostic::new(ErrorCode::KafkaFormat, format!("transaction {gtid}"), self.to_string(), "", error.fix()).with_transaction(gtid),
+            Self::TooLong { what, .. } => Diagnostic::new(ErrorCode::KafkaTransactionTooLarge, what, self.to_string(), "", Action::edit_job("raise `transaction_timeout` under [sink]")),
+            Self::UnknownDefinition { gtid, .. } => Diagnostic::new(ErrorCode::KafkaDdlResultUnknown, format!("schema change {gtid}"), self.to_string(), "", Action::from(Remedy::Skip).note("The table is copied again; consumers receive no deletes for rows that were deleted in the meantime.")).with_transaction(gtid),
             Self::Rules(fault) => fault.clone(),
-            Self::OutOfOrder(_) => fault(ErrorCode::OutOfOrder, "stream of the job", "items in sequence", BUG_ADVICE),
+            Self::OutOfOrder(_) => Diagnostic::new(ErrorCode::OutOfOrder, "stream of the job", self.to_string(), "", BUG_ADVICE),
         }
     }
 
@@ -206,43 +142,26 @@ impl KafkaError {
     }
 }
 
-/// Returns the code, what was expected, and the fix.
-fn advice(error: &ClientError) -> (ErrorCode, &'static str, &'static str) {
+fn advice(error: &ClientError) -> (ErrorCode, Action) {
     match error {
         ClientError::Unreachable(_) => (
             ErrorCode::KafkaUnreachable,
-            "reachable brokers",
-            "check `brokers`, `tls` and `user`, and that this peer can reach the brokers' `advertised.listeners`",
+            "check `brokers`, `tls` and `user`, and that this peer can reach the brokers' `advertised.listeners`".into(),
         ),
-        ClientError::LoginRefused(_) => (
-            ErrorCode::KafkaLoginRefused,
-            "a successful login",
-            "check `user`, `password` and `sasl` under [sink]",
-        ),
-        ClientError::Tls(_) => (
-            ErrorCode::KafkaLoginRefused,
-            "a TLS connection with a trusted certificate",
-            "check `tls` and `ca` under [sink], and the port",
-        ),
-        ClientError::ClientCertificate(_) => (
-            ErrorCode::KafkaLoginRefused,
-            "a valid client certificate from a CA that the brokers trust",
-            CLIENT_CERTIFICATE_FIX,
-        ),
+        ClientError::LoginRefused(_) => (ErrorCode::KafkaLoginRefused, "check `user`, `password` and `sasl`".into()),
+        ClientError::Tls(_) => (ErrorCode::KafkaLoginRefused, "check `tls`, `ca` and the port".into()),
+        ClientError::ClientCertificate(_) => (ErrorCode::KafkaLoginRefused, CLIENT_CERTIFICATE_FIX.into()),
         ClientError::Denied(_) => (
             ErrorCode::KafkaNotAuthorized,
-            "the permissions that the job needs",
-            "run `peer grants` to print the commands that grant these permissions",
+            "run the commands that `peer grants` prints".into(),
         ),
         ClientError::Fenced(_) | ClientError::Uncertain(_) => (
             ErrorCode::KafkaOutcomeUnknown,
-            "an answer from the broker",
-            "No action needed: the request will be retried. Check the brokers if this persists.",
+            Action::nothing("The request is retried. If this persists, check the brokers."),
         ),
         ClientError::Refused(_) => (
             ErrorCode::KafkaRejected,
-            "a request that the broker accepts",
-            "change the job, topic or broker setting that the broker's error mentions",
+            "change the job, topic or broker setting that the broker's error mentions".into(),
         ),
     }
 }
@@ -269,19 +188,8 @@ impl From<FenceRefusal> for KafkaError {
 
 impl From<KafkaError> for FlowError {
     fn from(error: KafkaError) -> Self {
-        let fault = error.fault();
-        let message = match error {
-            // These messages already name their object.
-            KafkaError::Secret(_) | KafkaError::FenceLost(_) | KafkaError::ForeignProgress(_) => fault.found,
-            _ => fault.found.map(|found| format!("{}: {found}", fault.object)),
-        };
         Self::Database(Box::new(DatabaseFailure {
-            message,
-            summary: None,
-            gtid: None,
-            code: fault.code,
-            fix: fault.fix,
-            remedy: None,
+            diagnostic: error.diagnostic(),
             disposition: error.disposition(),
             is_denied: error.is_denied(),
             cause: Box::new(error),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
-use peer_replication::check::finding::Finding;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::JobSpec;
 use peer_replication::job::kafka::KafkaSink;
@@ -49,7 +49,7 @@ impl Sink for KafkaTarget {
 
     /// Checks nothing. The topics depend on the source's tables, so they are checked later, once the tables are known and before
     /// anything is written.
-    async fn precheck(_: &KafkaConnector, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(_: &KafkaConnector, _: &JobSpec) -> Result<Vec<Diagnostic>, FlowError> {
         Ok(Vec::new())
     }
 
@@ -67,7 +67,11 @@ impl Sink for KafkaTarget {
             } else {
                 None
             };
-            let cause = deleted.map(|topic| format!("the topic `{topic}` has been deleted from the Kafka cluster").into());
+            let cause = deleted.map(|topic| {
+                let sentence = format!("the topic `{topic}` has been deleted from the Kafka cluster");
+                let fix = Action::manual("create the topic again").then(Remedy::ResyncKeepingPosition);
+                Diagnostic::stating(ErrorCode::KafkaTopic, "Kafka", sentence, fix)
+            });
             meter.set_cause(StallSource::Target, cause);
         }
     }

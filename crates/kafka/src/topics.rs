@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::job::kafka::{KafkaSink, MESSAGE_BYTES_DEFAULT, commands};
 use tracing::warn;
 
@@ -73,7 +74,7 @@ impl<'a> RequiredTopic<'a> {
             return Err(KafkaError::Topic {
                 name: self.name().to_owned(),
                 found: "the topic was deleted, along with the records that the job had written".into(),
-                fix: format!("{create}; then run `peer resync` to write the table's rows again"),
+                fix: Action::shell(create).then(Remedy::ResyncKeepingPosition),
             });
         };
         if found.partitions != partitions {
@@ -99,25 +100,25 @@ impl<'a> RequiredTopic<'a> {
         let (problem, fix) = match self.used {
             Some(_) if name == self.sink.meta_topic => (
                 "the topic would hold both change records and the job's progress",
-                "choose another `meta_topic`".to_owned(),
+                "choose another `meta_topic`".into(),
             ),
             Some(used) if used.has_keyless_records && is_compacted => (
                 "the topic is compacted, but would receive records without a key",
-                "set cleanup.policy=delete on the topic, or add a key to the table; a TRUNCATE record never has a key".to_owned(),
+                "set cleanup.policy=delete on the topic, or add a key to the table; a TRUNCATE record never has a key".into(),
             ),
             None if found.is_some_and(|found| found.deletes_old_records || !is_compacted || found.partitions != 1) => (
                 "the meta topic has several partitions or deletes old records",
-                "give the topic one partition and cleanup.policy=compact, or choose another `meta_topic`".to_owned(),
+                "give the topic one partition and cleanup.policy=compact, or choose another `meta_topic`".into(),
             ),
             _ if found.is_some_and(|found| found.record_bytes_max < self.sink.message_bytes().min(MESSAGE_BYTES_DEFAULT)) => (
                 "the topic's max.message.bytes is smaller than the job's batches",
                 "raise the topic's limit, or set \"max.message.bytes\" to the topic's value in `config` under \
                  [sink.topics]"
-                    .to_owned(),
+                    .into(),
             ),
             _ if found.is_none() && !self.sink.topics.create => (
                 "the topic does not exist, and the job has create = false",
-                commands::create_topic(self.sink, &name, partitions, &config),
+                Action::shell(commands::create_topic(self.sink, &name, partitions, &config)),
             ),
             _ => return Ok(()),
         };

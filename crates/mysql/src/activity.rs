@@ -5,6 +5,7 @@
 
 use mysql_async::prelude::FromRow;
 use mysql_async::{FromRowError, Row};
+use peer_replication::diagnostic::Action;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -69,12 +70,12 @@ pub async fn all_processes(session: &mut Session) -> Result<Vec<Process>, Error>
     let is_complete = "SELECT NOT @@performance_schema_show_processlist OR EXISTS (SELECT 1 FROM performance_schema.global_status \
                        WHERE VARIABLE_NAME = 'Performance_schema_thread_instances_lost' AND VARIABLE_VALUE = '0')";
     if processes.is_empty() || session.first(is_complete).await? != Some(true) {
-        return Err(Error::Unsuitable {
-            object: session.address().to_owned(),
-            found: "SHOW PROCESSLIST omits the sessions that the Performance Schema does not track".into(),
-            expected: "a list of all sessions".into(),
-            fix: "SET PERSIST performance_schema_show_processlist = OFF".into(),
-        });
+        return Err(Error::unsuitable(
+            session.address().to_owned(),
+            "SHOW PROCESSLIST omits the sessions that the Performance Schema does not track",
+            "a list of all sessions",
+            Action::sql("SET PERSIST performance_schema_show_processlist = OFF"),
+        ));
     }
     Ok(processes)
 }

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::ErrorCode;
-use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use tokio::time::sleep;
 
 use crate::connector::Database;
@@ -38,7 +37,7 @@ impl<'a> AddressCheck<'a> {
 
     /// Waits until the address leads to a different server. While new connections fail, the reason is passed to
     /// `report_doubt`.
-    pub(crate) async fn await_server_change(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+    pub(crate) async fn await_server_change(&self, report_doubt: impl Fn(Option<Diagnostic>)) -> Error {
         let mut last_failure: Option<Error> = None;
         loop {
             let is_refused = last_failure
@@ -53,10 +52,9 @@ impl<'a> AddressCheck<'a> {
                 }
                 Err(error) => {
                     if last_failure.is_some() || !error.is_connection_gone() {
-                        let text = |cause: &str| {
-                            format!("new connections fail, so the address may now point to a different server: {cause}")
-                        };
-                        report_doubt(Some(error.message().map(text)));
+                        report_doubt(Some(error.diagnostic().with_detail(
+                            "new connections fail, so the address may now point to a different server",
+                        )));
                     }
                     last_failure = Some(error);
                 }
@@ -71,10 +69,10 @@ impl<'a> AddressCheck<'a> {
             uuid if uuid == self.server_uuid => "a server that was restarted or replaced by a clone".to_owned(),
             uuid => format!("server {uuid} instead of {}", self.server_uuid),
         };
-        let moved = Error::Failover {
-            found: format!("the address {} now points to {found}", session.address()).into(),
-            fix: "No action needed: the job reconnects, and continues if that server has the same history.".into(),
-        };
+        let moved = Error::failover(
+            format!("the address {} now points to {found}", session.address()),
+            Action::nothing("Replication continues if that server has the same history."),
+        );
         session.close().await;
         Ok((!is_same).then_some(moved))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_schema::printable::{one_line, shortened};
 use tokio::time::timeout;
 
@@ -169,7 +169,13 @@ impl Authentication<'_> {
             one_line(&shortened(plugin, 64))
         );
         let object = format!("database {}", self.address);
-        Reply::Decline(Error::refused(Fault::new(ErrorCode::LoginRefused, object, found, "", fix)))
+        Reply::Decline(Error::refused(Diagnostic::new(
+            ErrorCode::LoginRefused,
+            object,
+            found,
+            "",
+            fix,
+        )))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Database errors, classified by what the task must do about them.
 //!
 //! These errors are created by sessions and by all higher layers of this crate. The tasks and the actors act only on `disposition()`;
-//! users read `fault()`. No variant holds a job's password. Keys, statements and the server's messages are `Redactable`:
+//! users read `diagnostic()`. No variant holds a job's password. Keys, statements and the server's messages are `Redactable`:
 //! `Display` hides them, while `message()` includes them for authorized callers.
 
 use std::fmt::Display;
@@ -11,39 +11,43 @@ use peer_flow::error::{DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::apply::ConflictKind;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, Disposition, ErrorCode, Remedy};
 use peer_replication::ids::Epoch;
-use peer_replication::job::Remedy;
-use peer_replication::ownership::LostFence;
+use peer_replication::ownership::{FenceRow, LostFence};
 use peer_replication::redactable;
+use peer_replication::scope::ORIGIN_FIX;
+use peer_schema::definition::Index;
 use peer_schema::sql::name::TableName;
+use peer_schema::table::SchemaId;
 use thiserror::Error;
 
+use crate::error_fix::{pin_fix, suggested_fix};
+
+const RETRIED: &str = "The operation is retried. If this persists, check the server.";
+const REPORT: &str = "this is a bug or an unsupported server: report it, and include the server version";
+
 #[derive(Clone, Debug, Error)]
+#[error("{}", self.message())]
 pub enum Error {
     /// The connection could not be established. Another peer may be able to reach the server.
-    #[error("cannot reach the database at `{address}`: {reason}")]
     Unreachable {
         /// `host:port`.
         address: String,
         reason: String,
     },
     /// The connection broke. The outcome of the statement in flight is unknown, and the session is unusable.
-    #[error("connection to `{address}` lost: {reason}")]
     Lost {
         /// `host:port`.
         address: String,
         reason: String,
     },
     /// The server did not respond in time. The outcome of the statement in flight is unknown, and the session is unusable.
-    #[error("`{address}` did not respond within {limit:?} ({operation})")]
     TimedOut {
         /// `host:port`.
         address: String,
         operation: &'static str,
         limit: Duration,
     },
-    #[error("{}", self.message())]
     Server {
         /// `host:port`.
         address: String,
@@ -54,32 +58,22 @@ pub enum Error {
         /// The server's text.
         message: Redactable,
     },
-    #[error(transparent)]
     Secret(#[from] UnusableSecret),
-    #[error("cannot establish a TLS connection to `{address}` as configured: {reason}")]
     Tls {
         /// `host:port`.
         address: String,
         reason: String,
     },
-    #[error("cannot establish a TLS connection to `{address}` as configured: the server does not offer TLS")]
     TlsNotOffered {
         /// `host:port`.
         address: String,
     },
     /// The server offered TLS to this process before and no longer does: an attacker may have stripped the offer.
-    #[error(
-        "`{address}` no longer offers TLS, although it did before; peer did not connect, because the traffic would be unencrypted"
-    )]
     TlsWithdrawn {
         /// `host:port`.
         address: String,
     },
     /// The secret does not pin the server's certificate. Neither the user name nor a password scramble was sent.
-    #[error(
-        "peer did not connect to `{address}`, because the server did not present a certificate that is pinned in the secret \
-        `{secret}`"
-    )]
     PinMismatch {
         /// `host:port`.
         address: String,
@@ -88,10 +82,6 @@ pub enum Error {
         secret: String,
     },
     /// The server asks for the actual password, but its identity is not verified. The password was not sent.
-    #[error(
-        "`{address}` asks for the actual password of `{user}`, as servers do after a restart or a wrong password, and always for \
-         `sha256_password`; the password was not sent, because the server's identity is not verified"
-    )]
     UnprovenServer {
         /// `host:port`.
         address: String,
@@ -101,7 +91,6 @@ pub enum Error {
         /// Name of the secret in which to pin the certificate; `None` if it must be pinned in the job.
         secret: Option<String>,
     },
-    #[error("{}", self.message())]
     Unexpected {
         /// `host:port`.
         address: String,
@@ -109,14 +98,12 @@ pub enum Error {
         expected: String,
     },
     /// The fence row has a newer epoch, so another peer owns the job. Nothing was committed.
-    #[error("{}", LostFence { held: *.held, found: *.found })]
     FenceLost {
         held: Epoch,
         /// The epoch in the fence row; `None` if the row is gone because the job was purged.
         found: Option<Epoch>,
     },
     /// `stop --fence` fenced the job on the target, and this peer has not been notified. Nothing was changed.
-    #[error("the job was fenced at epoch {epoch} by `{by}`, and this peer has not been notified yet")]
     FencedOut {
         epoch: Epoch,
         /// Where the stop was requested.
@@ -124,14 +111,12 @@ pub enum Error {
     },
     /// The epoch is still ours, but the stored progress does not match the previous commit. Either the target was restored from a
     /// backup, or there is a bug. Nothing was committed, and the job must be acquired again.
-    #[error("the progress stored on the target differs from what epoch {held} last wrote")]
     WrongPredecessor {
         /// The epoch, which is still ours.
         held: Epoch,
     },
     /// A row is missing, already exists, or differs. The row's transaction was not applied, but all earlier transactions were.
     /// The conflict is recorded on the target.
-    #[error("{}", self.message())]
     RowMismatch {
         row: Box<MismatchedRow>,
         /// The source transaction; empty for a row of the copy.
@@ -140,60 +125,28 @@ pub enum Error {
         others: u64,
     },
     /// The target refused a row. The row's transaction was not applied, but all earlier transactions were.
-    #[error("{}", self.message())]
-    InTransaction { gtid: String, error: Box<Self> },
-    /// An object or setting of the server does not meet the job's requirements.
-    #[error("{}", self.message())]
-    Unsuitable {
-        object: String,
-        found: Redactable,
-        expected: String,
-        fix: String,
+    InTransaction {
+        gtid: String,
+        error: Box<Self>,
     },
+    /// An object or setting of the server does not meet the job's requirements.
+    Unsuitable(Box<Diagnostic>),
     /// The source no longer has the binary log of transactions that the target lacks.
-    #[error("{address}: the binary log for {missing} has been purged, or was never written")]
     BinlogPurged {
         /// `host:port`.
         address: String,
         missing: String,
-        /// Whether the transactions are few enough for `peer skip`.
-        is_skippable: bool,
     },
     /// A refusal with its own error code. An operator must act.
-    #[error("{}", self.message())]
-    Refused(Box<Fault>),
+    Refused(Box<Diagnostic>),
     /// The target holds the progress of a different job with the same name.
-    #[error("{text}")]
     ForeignProgress {
         /// Message that says which job owns the progress, and since when.
         text: String,
     },
-    /// The binlog contains something that this version must not apply. Nothing of the transaction was committed; an operator must
-    /// act.
-    #[error("{}", self.message())]
-    NotReplicable {
-        /// The current transaction, or `none` between transactions.
-        gtid: String,
-        /// Description of what was found, including the statement text.
-        found: Redactable,
-        expected: String,
-        fix: Fix,
-    },
-    /// The job's previous owner died during a schema change, and it is unknown whether the change ran. Nothing has been
-    /// applied since. An operator must act.
-    #[error("{}", self.message())]
-    DdlUnclear {
-        gtid: String,
-        statement: Redactable,
-        table: String,
-        /// How the target's table differs from `expected`.
-        found: String,
-        /// The definition that the statement produces.
-        expected: String,
-    },
+
     /// The target refused a schema change from the source. Other steps of the same change may already have been applied. An
     /// operator must act.
-    #[error("{}", self.message())]
     DdlFailed {
         gtid: String,
         statement: Redactable,
@@ -203,7 +156,6 @@ pub enum Error {
         missing_table: Option<Box<TableName>>,
     },
     /// The `on_ddl` setting requires an operator to decide on this schema change. No part of the change was applied.
-    #[error("{}", self.message())]
     DdlWaits {
         gtid: String,
         statement: Redactable,
@@ -212,7 +164,6 @@ pub enum Error {
     },
     /// A schema change on one shard conflicts with the definition of another shard that is merged into the same table. No part of
     /// the change was applied.
-    #[error("{}", self.message())]
     ShardsDisagree {
         gtid: String,
         statement: Redactable,
@@ -220,7 +171,6 @@ pub enum Error {
         reason: Redactable,
     },
     /// An operator skipped a schema change that later rows depend on. No part of it was applied.
-    #[error("{}", self.message())]
     NotSkippable {
         gtid: String,
         statement: Redactable,
@@ -229,20 +179,18 @@ pub enum Error {
     },
     /// The job must wait for another session's work to end; nothing is wrong with the job. The condition is checked again until
     /// it clears.
-    #[error("waiting for {found}; expected {expected}")]
-    Waiting {
-        object: String,
-        found: String,
-        /// The condition under which the job continues.
-        expected: String,
-        fix: String,
-    },
+    Waiting(Box<Diagnostic>),
     /// The job can no longer use its current server, and has not yet been able to continue on another one. It keeps reconnecting
     /// until it succeeds.
-    #[error("{found}")]
-    Failover { found: Redactable, fix: String },
+    Failover(Box<Diagnostic>),
+    /// A resynchronized row collides with a stale one in these unique keys. The sink relaxes them, and subscribes again.
+    UniqueKeysBlock {
+        table: SchemaId,
+        keys: Vec<Index>,
+    },
+    /// Nothing has failed, but the work since the last commit must be repeated under new conditions.
+    StartOver(StartOver),
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
-    #[error("{}", self.message())]
     BrokenStream {
         /// `host:port`.
         address: String,
@@ -251,7 +199,6 @@ pub enum Error {
         reason: Redactable,
     },
     /// A row or a table's definition cannot be read: a bug, or a row image that is not FULL.
-    #[error("{table}: cannot read a row: {reason}")]
     BadRow {
         /// `schema.table`.
         table: String,
@@ -259,29 +206,15 @@ pub enum Error {
     },
 }
 
-/// Advice for an operator. If it has a remedy, `peer status` appends the remedy's commands to the text.
-#[derive(Clone, Debug)]
-pub struct Fix {
-    pub text: String,
-    pub remedy: Option<Remedy>,
-}
-
-impl Fix {
-    pub(crate) fn with_remedy(text: impl Into<String>, remedy: Remedy) -> Self {
-        Self {
-            text: text.into(),
-            remedy: Some(remedy),
-        }
-    }
-}
-
-impl<T: Into<String>> From<T> for Fix {
-    fn from(text: T) -> Self {
-        Self {
-            text: text.into(),
-            remedy: None,
-        }
-    }
+#[derive(Clone, Debug, strum::Display)]
+pub enum StartOver {
+    #[strum(to_string = "the writers of a table have changed during its resynchronization")]
+    WritersChanged,
+    /// The next stream writes the table with SQL, which fires the tool's triggers.
+    #[strum(to_string = "pt-online-schema-change has begun to alter {0} on the target")]
+    OnlineChangeBegan(TableName),
+    #[strum(to_string = "the read of a table without a key gave way to another session, and must begin again")]
+    KeylessReadYielded,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -301,8 +234,8 @@ pub struct MismatchedRow {
 }
 
 impl MismatchedRow {
-    /// Names the row and says how it conflicts.
-    fn summary(&self) -> Redactable {
+    /// `others` is the number of further conflicts in the transaction `gtid`, which is empty for a row of the copy.
+    fn diagnostic(&self, gtid: &str, others: u64) -> Diagnostic {
         let state = match self.kind {
             ConflictKind::Missing => "is missing",
             ConflictKind::Duplicate if self.is_unique_violation => "would duplicate a unique value of another row",
@@ -310,8 +243,27 @@ impl MismatchedRow {
             ConflictKind::Different => "has different values",
             ConflictKind::Concurrent => "was changed at the same time",
         };
-        let table = &self.table;
-        redactable!("row {} of {table} {state} on the target", self.condition)
+        let fix = match self.kind {
+            ConflictKind::Concurrent => "choose an `on_conflict` policy for both jobs (docs/guides/two-way.md)".into(),
+            _ if self.shards.is_some() => Action::edit_job(format!("rename the target table, remove `merge`, and {ORIGIN_FIX}")),
+            // A resynchronization would meet a copied row's conflict again.
+            _ if gtid.is_empty() => "move the conflicting row out of the target table".into(),
+            _ => Remedy::ResyncTable.into(),
+        };
+        let Self { table, operation, .. } = self;
+        let sentence = redactable!("row {} of {table} {state} on the target", self.condition);
+        let diagnostic = Diagnostic::stating(ErrorCode::RowConflict, format!("table {table}"), sentence, fix)
+            .with_table(table)
+            .with_detail(format!(
+                "the source's {operation} cannot be applied{}",
+                transaction_suffix(gtid, others)
+            ))
+            .with_detail(self.shards.as_deref().unwrap_or_default());
+        if gtid.is_empty() {
+            diagnostic
+        } else {
+            diagnostic.with_transaction(gtid)
+        }
     }
 }
 
@@ -359,98 +311,15 @@ impl Error {
 
     /// Returns the text of the error with its sensitive parts.
     pub fn message(&self) -> Redactable {
-        match self {
-            Self::Server {
-                address,
-                table,
-                operation,
-                code,
-                message,
-            } => {
-                let about = table_suffix(table.as_deref());
-                redactable!("`{address}` answered error {code} to {operation}{about}: {}", message)
-            }
-            Self::Unexpected {
-                address,
-                found,
-                expected,
-            } => redactable!("`{address}` sent {} where {expected} was expected", found),
-            Self::RowMismatch { row, gtid, others } => {
-                let operation = &row.operation;
-                let place = transaction_suffix(gtid, *others);
-                let shards = row.shards.as_ref().map(|shards| format!("; {shards}")).unwrap_or_default();
-                redactable!(
-                    "{}, so the source's {operation} cannot be applied{place}{shards}",
-                    row.summary()
-                )
-            }
-            Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),
-            Self::Unsuitable {
-                object, found, expected, ..
-            } if expected.is_empty() => redactable!("{object}: {}", found),
-            Self::Unsuitable {
-                object, found, expected, ..
-            } => redactable!("{object}: found {}, expected {expected}", found),
-            Self::NotReplicable {
-                gtid, found, expected, ..
-            } => {
-                redactable!("transaction {gtid} on the source: found {}, expected {expected}", found)
-            }
-            Self::Failover { found, .. } => found.clone(),
-            Self::Refused(fault) if fault.expected.is_empty() => fault.found.clone(),
-            Self::Refused(fault) => fault
-                .found
-                .map(|found| format!("{}: found {found}, expected {}", fault.object, fault.expected)),
-            Self::BrokenStream { address, gtid, reason } => {
-                redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason)
-            }
-            other => other.schema_change_message().unwrap_or_else(|| other.to_string().into()),
-        }
+        self.diagnostic().one_line()
     }
 
-    /// Returns a shorter form of [`Self::message`], if there is one.
-    fn summary(&self) -> Option<Redactable> {
-        match self {
-            Self::RowMismatch { row, .. } => Some(row.summary()),
-            Self::Waiting { found, .. } => Some(redactable!("waiting for {found}")),
-            _ => None,
-        }
+    pub fn code(&self) -> ErrorCode {
+        self.diagnostic().code
     }
 
-    /// Returns the source transaction of a conflict; `None` for a row of the copy and for other errors.
-    fn conflict_gtid(&self) -> Option<String> {
-        match self {
-            Self::RowMismatch { gtid, .. } if !gtid.is_empty() => Some(gtid.clone()),
-            _ => None,
-        }
-    }
-
-    fn schema_change_message(&self) -> Option<Redactable> {
-        let (gtid, statement, outcome) = match self {
-            Self::DdlUnclear {
-                gtid,
-                statement,
-                table,
-                found,
-                expected,
-            } => {
-                let outcome = redactable!(
-                    ", was started, but table {table} on the target matches neither the old nor the new definition: {}; \
-                     expected {}",
-                    Redactable::sensitive(found),
-                    Redactable::sensitive(expected)
-                );
-                (gtid, statement, outcome)
-            }
-            Self::DdlFailed {
-                gtid, statement, reason, ..
-            } => (gtid, statement, redactable!(", failed on the target: {}", reason)),
-            Self::DdlWaits { gtid, statement, kind } => (gtid, statement, redactable!(", waits: `on_ddl` pauses for {kind}")),
-            Self::ShardsDisagree { gtid, statement, reason } => (gtid, statement, redactable!(", waits: {}", reason)),
-            Self::NotSkippable { gtid, statement, reason } => (gtid, statement, redactable!(", cannot be skipped: {}", reason)),
-            _ => return None,
-        };
-        Some(redactable!("transaction {gtid} on the source, `{}`{}", statement, outcome))
+    pub fn fix(&self) -> Action {
+        self.diagnostic().fix
     }
 
     pub(crate) fn bad_row(table: impl Display, reason: impl Display) -> Self {
@@ -460,29 +329,70 @@ impl Error {
         }
     }
 
-    /// Wraps a fault in `Unsuitable`. Used when a rule of the job or of `peer` itself is violated.
-    pub(crate) fn unsuitable(fault: Fault) -> Self {
-        Self::Unsuitable {
-            object: fault.object,
-            found: fault.found,
-            expected: fault.expected,
-            fix: fault.fix.to_string(),
-        }
+    pub(crate) fn unsuitable(
+        object: impl Into<String>,
+        found: impl Into<Redactable>,
+        expected: impl Into<String>,
+        fix: impl Into<Action>,
+    ) -> Self {
+        Self::Unsuitable(Box::new(Diagnostic::new(ErrorCode::Unsuitable, object, found, expected, fix)))
     }
 
-    pub fn refused(fault: Fault) -> Self {
+    /// Wraps the violation of a rule of the job, or of `peer` itself.
+    pub(crate) fn unsuitable_because(violation: Diagnostic) -> Self {
+        Self::Unsuitable(Box::new(Diagnostic {
+            code: ErrorCode::Unsuitable,
+            ..violation
+        }))
+    }
+
+    /// The binlog contains something that must not be applied. Nothing of the transaction was committed. `gtid` is `none` between
+    /// transactions.
+    pub fn not_replicable(
+        gtid: impl AsRef<str>,
+        found: impl Into<Redactable>,
+        expected: impl Into<String>,
+        fix: impl Into<Action>,
+    ) -> Self {
+        let gtid = gtid.as_ref();
+        let object = format!("transaction {gtid} on the source");
+        Self::refused(Diagnostic::new(ErrorCode::NotReplicable, object, found, expected, fix).with_transaction(gtid))
+    }
+
+    /// `expected` is the condition under which the job continues.
+    pub(crate) fn waiting(object: impl Into<String>, awaited: impl Display, expected: &str, fix: impl Into<Action>) -> Self {
+        let diagnostic = Diagnostic::stating(
+            ErrorCode::WaitingForTransaction,
+            object,
+            format!("waiting for {awaited}"),
+            fix,
+        );
+        Self::Waiting(Box::new(diagnostic.with_detail(format!("expected {expected}"))))
+    }
+
+    pub(crate) fn failover(sentence: impl Into<Redactable>, fix: impl Into<Action>) -> Self {
+        Self::Failover(Box::new(Diagnostic::stating(
+            ErrorCode::SourceFailover,
+            "endpoint",
+            sentence,
+            fix,
+        )))
+    }
+
+    pub fn refused(fault: Diagnostic) -> Self {
         Self::Refused(Box::new(fault))
     }
 
     pub fn disposition(&self) -> Disposition {
         match self {
-            Self::Unreachable { .. } | Self::Failover { .. } => Disposition::Unavailable,
+            Self::Unreachable { .. } | Self::Failover(_) => Disposition::Unavailable,
             Self::Secret(_) => Disposition::Replace,
             Self::Lost { .. }
             | Self::TimedOut { .. }
             | Self::WrongPredecessor { .. }
             | Self::BrokenStream { .. }
-            | Self::Waiting { .. } => Disposition::Retry,
+            | Self::StartOver(_)
+            | Self::Waiting(_) => Disposition::Retry,
             // These errors may resolve without intervention: another login refills the server's password cache, and TLS may be
             // restored.
             Self::UnprovenServer { .. } | Self::PinMismatch { .. } | Self::TlsWithdrawn { .. } => Disposition::Retry,
@@ -493,13 +403,12 @@ impl Error {
             | Self::TlsNotOffered { .. }
             | Self::Unexpected { .. }
             | Self::RowMismatch { .. }
-            | Self::Unsuitable { .. }
+            | Self::Unsuitable(_)
             | Self::BinlogPurged { .. }
             | Self::Refused(_)
             | Self::ForeignProgress { .. }
-            | Self::NotReplicable { .. }
             | Self::DdlFailed { .. }
-            | Self::DdlUnclear { .. }
+            | Self::UniqueKeysBlock { .. }
             | Self::DdlWaits { .. }
             | Self::ShardsDisagree { .. }
             | Self::NotSkippable { .. }
@@ -560,97 +469,200 @@ impl Error {
         matches!(self.server_code(), Some(1205 | 1213))
     }
 
-    /// Stable number of this kind of error.
-    pub fn code(&self) -> ErrorCode {
+    /// Describes the error for users.
+    pub fn diagnostic(&self) -> Diagnostic {
         match self {
-            Self::Unreachable { .. } => ErrorCode::DatabaseUnreachable,
-            Self::Lost { .. } => ErrorCode::DatabaseConnectionLost,
-            Self::TimedOut { .. } => ErrorCode::DatabaseTimedOut,
-            Self::Server { code, .. } => match code {
-                code if LOGIN_REFUSED.contains(code) => ErrorCode::LoginRefused,
-                code if RIGHTS.contains(code) => ErrorCode::MissingPrivilege,
-                1049 => ErrorCode::UnknownSchema,
-                1205 | 1213 => ErrorCode::LockConflict,
-                _ => ErrorCode::StatementRefused,
+            Self::Unsuitable(diagnostic) | Self::Refused(diagnostic) | Self::Waiting(diagnostic) | Self::Failover(diagnostic) => {
+                Diagnostic::clone(diagnostic)
+            }
+            Self::Secret(error) => error.diagnostic(),
+            Self::Unreachable { address, reason } => of_server(
+                ErrorCode::DatabaseUnreachable,
+                address,
+                format!("cannot reach the database at `{address}`: {reason}"),
+                format!("make sure that the server is running, and that no firewall blocks {address}"),
+            ),
+            Self::Lost { address, reason } => of_server(
+                ErrorCode::DatabaseConnectionLost,
+                address,
+                format!("connection to `{address}` lost: {reason}"),
+                Action::nothing(RETRIED),
+            ),
+            Self::TimedOut {
+                address,
+                operation,
+                limit,
+            } => of_server(
+                ErrorCode::DatabaseTimedOut,
+                address,
+                format!("`{address}` did not respond within {limit:?} ({operation})"),
+                Action::nothing(RETRIED),
+            ),
+            Self::Server {
+                address,
+                table,
+                operation,
+                code,
+                message,
+            } => server_error(address, table.as_deref(), operation, *code, message),
+            Self::InTransaction { gtid, error } => match &**error {
+                Self::Server {
+                    code: 1049 | 1146,
+                    table: Some(table),
+                    address,
+                    ..
+                } => missing_table(table).with_server(address).with_transaction(gtid),
+                error => error
+                    .diagnostic()
+                    .with_detail(format!("in transaction {gtid} on the source"))
+                    .with_transaction(gtid),
             },
-            Self::InTransaction { error, .. } => error.code(),
-            Self::Secret(error) => error.reason.code(),
-            Self::Tls { .. } | Self::TlsNotOffered { .. } => ErrorCode::DatabaseTlsFailed,
-            Self::UnprovenServer { .. } | Self::PinMismatch { .. } => ErrorCode::UnprovenServer,
-            Self::TlsWithdrawn { .. } => ErrorCode::TlsWithdrawn,
-            Self::Unexpected { .. } => ErrorCode::UnexpectedServerReply,
-            Self::FenceLost { .. } => ErrorCode::FenceLost,
-            Self::WrongPredecessor { .. } => ErrorCode::TargetPositionMoved,
-            Self::RowMismatch { .. } => ErrorCode::RowConflict,
-            Self::Unsuitable { .. } | Self::BinlogPurged { .. } => ErrorCode::Unsuitable,
-            Self::Refused(fault) => fault.code,
-            Self::ForeignProgress { .. } => ErrorCode::ForeignProgress,
-            Self::BadRow { .. } => ErrorCode::UnreadableRow,
-            Self::NotReplicable { .. } => ErrorCode::NotReplicable,
-            Self::BrokenStream { .. } => ErrorCode::BrokenBinlogStream,
-            Self::FencedOut { .. } => ErrorCode::FencedOut,
-            Self::DdlFailed { .. } | Self::DdlUnclear { .. } => ErrorCode::DdlFailed,
-            Self::DdlWaits { .. } | Self::ShardsDisagree { .. } => ErrorCode::DdlPaused,
-            Self::NotSkippable { .. } => ErrorCode::DdlNotSkippable,
-            Self::Waiting { .. } => ErrorCode::WaitingForTransaction,
-            Self::Failover { .. } => ErrorCode::SourceFailover,
+            Self::Tls { address, reason } => of_server(
+                ErrorCode::DatabaseTlsFailed,
+                address,
+                format!("cannot establish a TLS connection to `{address}` as configured: {reason}"),
+                "check the server's certificate, and that its `tls_version` includes TLS 1.2, which MySQL supports as of 5.7.28",
+            ),
+            Self::TlsNotOffered { address } => of_server(
+                ErrorCode::DatabaseTlsFailed,
+                address,
+                format!("cannot establish a TLS connection to `{address}` as configured: the server does not offer TLS"),
+                "enable TLS on the server",
+            ),
+            Self::TlsWithdrawn { address } => of_server(
+                ErrorCode::TlsWithdrawn,
+                address,
+                format!("`{address}` no longer offers TLS, although it did before"),
+                "restore the server's certificates",
+            )
+            .with_detail("peer did not connect, because the traffic would be unencrypted"),
+            Self::PinMismatch {
+                address,
+                certificate,
+                secret,
+            } => of_server(
+                ErrorCode::UnprovenServer,
+                address,
+                format!("`{address}` did not present a certificate that is pinned in the secret `{secret}`"),
+                pin_fix(certificate.as_deref(), Some(secret)),
+            ),
+            Self::UnprovenServer {
+                address,
+                user,
+                certificate,
+                secret,
+            } => of_server(
+                ErrorCode::UnprovenServer,
+                address,
+                format!("`{address}` asks for the actual password of `{user}`, as after a restart or a wrong password"),
+                pin_fix(certificate.as_deref(), secret.as_deref()),
+            )
+            .with_detail("the password was not sent, because the server's identity is not verified"),
+            Self::Unexpected {
+                address,
+                found,
+                expected,
+            } => of_server(
+                ErrorCode::UnexpectedServerReply,
+                address,
+                redactable!("`{address}` sent {} where {expected} was expected", found),
+                REPORT,
+            ),
+            Self::BadRow { table, reason } => Diagnostic::new(
+                ErrorCode::UnreadableRow,
+                table,
+                format!("cannot read a row: {reason}"),
+                "",
+                REPORT,
+            ),
+            Self::UniqueKeysBlock { .. } => Diagnostic::stating(
+                ErrorCode::Unsuitable,
+                "target",
+                "a stale row has the same unique value",
+                REPORT,
+            ),
+            Self::StartOver(reason) => {
+                Diagnostic::stating(ErrorCode::StreamEnded, "stream", reason.to_string(), Remedy::Automatic)
+            }
+            &Self::FenceLost { held, found } => LostFence { held, found }.diagnostic(),
+            Self::FencedOut { epoch, by } => Diagnostic::stating(
+                ErrorCode::FencedOut,
+                "target",
+                format!("the job was fenced at epoch {epoch} by `{by}`, and this peer has not been notified yet"),
+                Action::nothing("This peer learns that the job was stopped as soon as it reaches the other peers."),
+            ),
+            Self::WrongPredecessor { held } => Diagnostic::stating(
+                ErrorCode::TargetPositionMoved,
+                "target",
+                format!("the progress stored on the target differs from what epoch {held} last wrote"),
+                Action::nothing("The progress is read again."),
+            ),
+            Self::ForeignProgress { text } => FenceRow::foreign_progress_diagnostic(text),
+            Self::RowMismatch { row, gtid, others } => row.diagnostic(gtid, *others),
+            Self::BinlogPurged { address, missing } => of_server(
+                ErrorCode::BinlogPurged,
+                address,
+                format!("{address}: the binary log for {missing} has been purged, or was never written"),
+                Remedy::Resync,
+            ),
+            Self::BrokenStream { address, gtid, reason } => of_server(
+                ErrorCode::BrokenBinlogStream,
+                address,
+                redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason),
+                Action::nothing("The binary log is read again. If this persists, the file on the source is damaged."),
+            ),
+            Self::DdlFailed {
+                gtid,
+                statement,
+                missing_table: Some(table),
+                ..
+            } => missing_table(table)
+                .with_detail(redactable!("the source has run `{}`", statement))
+                .with_transaction(gtid),
+            Self::DdlFailed {
+                gtid, statement, reason, ..
+            } => schema_change(
+                ErrorCode::DdlFailed,
+                gtid,
+                statement,
+                &redactable!("failed on the target: {}", reason),
+                "remove the cause of this error on the target",
+            ),
+            Self::DdlWaits { gtid, statement, kind } => schema_change(
+                ErrorCode::DdlPaused,
+                gtid,
+                statement,
+                &redactable!("waits: `on_ddl` pauses for {kind}"),
+                Remedy::Approve,
+            ),
+            Self::ShardsDisagree { gtid, statement, reason } => schema_change(
+                ErrorCode::DdlPaused,
+                gtid,
+                statement,
+                &redactable!("waits: {}", reason),
+                "on the target, change the column to a type that can store the values of both shards",
+            ),
+            Self::NotSkippable { gtid, statement, reason } => schema_change(
+                ErrorCode::DdlNotSkippable,
+                gtid,
+                statement,
+                &redactable!("cannot be skipped: {}", reason),
+                Remedy::Approve,
+            ),
         }
     }
+}
 
-    pub fn fault(&self) -> Fault {
-        let object = match self {
-            Self::Refused(fault) => return Fault::clone(fault),
-            Self::Secret(error) => return error.fault(),
-            Self::Server { table: Some(table), .. } => format!("table {table}"),
-            Self::Unreachable { address, .. }
-            | Self::Lost { address, .. }
-            | Self::TimedOut { address, .. }
-            | Self::Server { address, .. }
-            | Self::Tls { address, .. }
-            | Self::TlsNotOffered { address }
-            | Self::TlsWithdrawn { address }
-            | Self::PinMismatch { address, .. }
-            | Self::UnprovenServer { address, .. }
-            | Self::Unexpected { address, .. }
-            | Self::BinlogPurged { address, .. }
-            | Self::BrokenStream { address, .. } => format!("database {address}"),
-            Self::FenceLost { .. } | Self::FencedOut { .. } | Self::WrongPredecessor { .. } | Self::ForeignProgress { .. } => {
-                "target".into()
-            }
-            Self::Failover { .. } => "endpoint".into(),
-            Self::RowMismatch { row, .. } => format!("table {}", row.table),
-            Self::BadRow { table, .. } => format!("table {table}"),
-            Self::Unsuitable { object, .. } | Self::Waiting { object, .. } => object.clone(),
-            Self::InTransaction { gtid, .. }
-            | Self::NotReplicable { gtid, .. }
-            | Self::DdlFailed { gtid, .. }
-            | Self::DdlUnclear { gtid, .. }
-            | Self::NotSkippable { gtid, .. }
-            | Self::ShardsDisagree { gtid, .. }
-            | Self::DdlWaits { gtid, .. } => {
-                format!("transaction {gtid}")
-            }
-        };
-        let (found, expected) = match self {
-            Self::Unsuitable { found, expected, .. } | Self::NotReplicable { found, expected, .. } => {
-                (found.clone(), expected.clone())
-            }
-            Self::Waiting { found, expected, .. } => (found.into(), expected.clone()),
-            other => (other.message(), String::new()),
-        };
-        Fault::new(self.code(), object, found, expected, self.fix())
+impl From<Error> for Diagnostics {
+    fn from(error: Error) -> Self {
+        error.diagnostic().into()
     }
 }
 
 impl From<Error> for FlowError {
     fn from(error: Error) -> Self {
         Self::Database(Box::new(DatabaseFailure {
-            code: error.code(),
-            message: error.message(),
-            summary: error.summary(),
-            gtid: error.conflict_gtid(),
-            fix: error.fix(),
-            remedy: error.remedy(),
+            diagnostic: error.diagnostic(),
             disposition: error.disposition(),
             is_denied: error.code().is_fixable_on_server(),
             cause: Box::new(error),
@@ -658,8 +670,59 @@ impl From<Error> for FlowError {
     }
 }
 
-fn table_suffix(table: Option<&TableName>) -> String {
-    table.map_or_else(String::new, |table| format!(" about table {table}"))
+/// Describes what became of a schema change. `outcome` is a predicate.
+pub(crate) fn schema_change(
+    code: ErrorCode,
+    gtid: &str,
+    statement: &Redactable,
+    outcome: &Redactable,
+    fix: impl Into<Action>,
+) -> Diagnostic {
+    let sentence = redactable!("transaction {gtid} on the source, `{}`, {}", statement, outcome);
+    Diagnostic::stating(code, format!("transaction {gtid}"), sentence, fix).with_transaction(gtid)
+}
+
+fn of_server(code: ErrorCode, address: &str, sentence: impl Into<Redactable>, fix: impl Into<Action>) -> Diagnostic {
+    Diagnostic::stating(code, format!("database {address}"), sentence, fix).with_server(address)
+}
+
+fn missing_table(table: &TableName) -> Diagnostic {
+    let sentence = format!("table `{table}` does not exist on the target");
+    Diagnostic::stating(
+        ErrorCode::TargetTableMissing,
+        format!("table {table}"),
+        sentence,
+        Remedy::ResyncTable,
+    )
+    .with_table(table)
+}
+
+fn server_error(address: &str, table: Option<&TableName>, operation: &str, number: u16, message: &Redactable) -> Diagnostic {
+    let code = match number {
+        _ if LOGIN_REFUSED.contains(&number) => ErrorCode::LoginRefused,
+        _ if RIGHTS.contains(&number) => ErrorCode::MissingPrivilege,
+        1049 => ErrorCode::UnknownSchema,
+        1205 | 1213 => ErrorCode::LockConflict,
+        1419 => ErrorCode::UntrustedCreator,
+        _ => ErrorCode::StatementRefused,
+    };
+    let fix = match (number, operation) {
+        // The server also reports "access denied" when the login succeeded but the account lacks the replication privilege.
+        (1045, REGISTER) => "grant the account REPLICATION SLAVE".into(),
+        _ => suggested_fix(number, message, table),
+    };
+    let Some(table) = table else {
+        return of_server(
+            code,
+            address,
+            redactable!("`{address}` returned error {number} ({operation}): {}", message),
+            fix,
+        );
+    };
+    let sentence = redactable!("`{address}` returned error {number} for table {table}: {}", message);
+    Diagnostic::stating(code, format!("table {table}"), sentence, fix)
+        .with_server(address)
+        .with_table(table)
 }
 
 fn transaction_suffix(gtid: &str, others: u64) -> String {
@@ -754,7 +817,7 @@ mod tests {
     #[test]
     fn missing_privilege_suggests_fix() {
         assert_eq!(server(1142).code(), ErrorCode::MissingPrivilege);
-        assert!(server(1142).fix().contains("grant"));
-        assert!(server(1045).fix().contains("password"));
+        assert!(server(1142).fix().sentence().contains("grant"));
+        assert_eq!(server(1045).fix().remedy(), Some(Remedy::Password));
     }
 }

@@ -1,19 +1,11 @@
-//! What an operator can do about each database error.
-//!
-//! These texts are shown after the message of a `error::Error`. A text omits the commands of the error's `Remedy`, which
-//! `peer status` appends.
+//! What an operator can do about the errors that a server returns.
 
-use peer_replication::apply::ConflictKind;
-use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::Remedy;
-use peer_replication::ownership::{FenceRow, LostFence};
+use peer_replication::diagnostic::{Action, Remedy, Side};
 use peer_replication::redactable;
-use peer_replication::scope::ORIGIN_FIX;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::error::{Error, REGISTER};
 use crate::server_message;
 
 /// Errors that the expression of a generated column raises for an unsuitable value.
@@ -23,290 +15,157 @@ pub(crate) const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140,
 pub const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the server's data directory";
 
-/// The last step of a fix that begins with a manual step.
-pub(crate) const RESYNC: &str = "run `peer resync JOB`";
-
 /// The fix for a generated column whose values the job needs but the source does not log.
-pub(crate) const GENERATE_OR_OMIT: &str = "create the table on the target yourself, with an equivalent expression for the generated column, \
-    or omit the column from `columns` in the table's [[tables]] entry";
+pub(crate) const GENERATE_ON_TARGET: &str =
+    "create the table on the target yourself, with an equivalent expression for the generated column";
 
-impl Error {
-    /// Returns what makes the job continue without a manual step, if anything does.
-    pub(crate) fn remedy(&self) -> Option<Remedy> {
-        let resync = |table: &TableName| Remedy::ResyncTable {
-            target: Box::new(table.clone()),
-        };
-        match self {
-            Self::BinlogPurged { .. } | Self::Server { code: 1236, .. } => Some(Remedy::Resync),
-            Self::Server {
-                code: 1054 | 1146,
-                table: Some(table),
-                ..
-            } => Some(resync(table)),
-            // A conflict in a copied row would recur, and only a policy can decide between concurrent changes.
-            Self::RowMismatch { row, gtid, .. }
-                if !gtid.is_empty() && row.kind != ConflictKind::Concurrent && row.shards.is_none() =>
-            {
-                Some(resync(&row.table))
-            }
-            Self::DdlFailed { missing_table, .. } => missing_table.as_deref().map(resync),
-            Self::InTransaction { error, .. } => error.remedy(),
-            Self::NotReplicable { fix, .. } => fix.remedy.clone(),
-            Self::DdlWaits { .. } | Self::NotSkippable { .. } => Some(Remedy::Approve),
-            _ => None,
-        }
-    }
-
-    pub fn fix(&self) -> Redactable {
-        match self {
-            Self::Unreachable { .. } => {
-                "check the host, the port and the firewall, and that mysqld is running; the task moves to a peer that can reach \
-                 the server"
-                    .into()
-            }
-            Self::Lost { .. } | Self::TimedOut { .. } => {
-                "No action needed: the operation will be retried. Check the server if this persists.".into()
-            }
-            // The server also reports "access denied" when the login succeeded but the account lacks the replication
-            // privilege.
-            Self::Server {
-                code: 1045,
-                operation: REGISTER,
-                ..
-            } => "grant the account REPLICATION SLAVE".into(),
-            Self::Server {
-                code, message, table, ..
-            } => message.map(|message| match suggested_fix(*code, message, table.as_deref()) {
-                suggestion if table.is_some() && self.disposition() == Disposition::Fatal => {
-                    format!("{suggestion}; then `peer restart`")
-                }
-                suggestion => suggestion,
-            }),
-            Self::Refused(fault) => fault.fix.clone(),
-            Self::Secret(error) => error.reason.fix().into(),
-            Self::Tls { .. } | Self::TlsNotOffered { .. } => {
-                "check the server's certificate and its `tls_version`. To get the line that pins a certificate, run `peer check` \
-                 with tls = \"required\". TLS 1.2 is required, which MySQL Community Server supports as of 5.7.28. If the server \
-                 is older, upgrade it, or set tls = \"disabled\" on a trusted network"
-                    .into()
-            }
-            Self::TlsWithdrawn { .. } => {
-                "restore the server's certificates; to run without TLS, set tls = \"disabled\" in the job, which lets anyone on \
-                 the network path read the traffic"
-                    .into()
-            }
-            Self::PinMismatch { certificate, secret, .. } => pin_fix(certificate.as_deref(), Some(secret)).into(),
-            Self::UnprovenServer { certificate, secret, .. } => pin_fix(certificate.as_deref(), secret.as_deref()).into(),
-            Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it, \
-                and include the server version"
-                .into(),
-            Self::FenceLost { .. } => LostFence::FIX.into(),
-            Self::FencedOut { .. } => {
-                "No action needed: this peer learns that the job was stopped as soon as it reaches the other peers. If all peers \
-                 are up to date and `peer resume` does not start the job, run `peer stop JOB --fence` and then `peer resume JOB` \
-                 again."
-                    .into()
-            }
-            Self::WrongPredecessor { .. } => {
-                "No action needed: the progress will be read again. If this persists, the target was restored while the job ran."
-                    .into()
-            }
-            Self::RowMismatch { row, .. } if row.kind == ConflictKind::Concurrent => {
-                "`peer conflicts JOB` shows both rows; if `on_conflict` is `pause`, choose a different policy for both jobs and \
-                 resume them. No policy resolves a change that cascades or lacks columns: see docs/guides/two-way.md"
-                    .into()
-            }
-            Self::RowMismatch { row, .. } if row.shards.is_some() => format!(
-                "`peer conflicts JOB` shows both rows. If the shards' keys overlap, do not overwrite either row: remove `merge` and \
-                 {ORIGIN_FIX}. Then drop the target table, and run `peer submit --update`. If the existing row belongs to no \
-                 shard, delete it and run `peer resume JOB`"
-            )
-            .into(),
-            Self::RowMismatch { gtid, .. } => mismatch_fix(gtid).into(),
-            Self::InTransaction { gtid, error } => redactable!(
-                "{}; to skip the transaction, run `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB`",
-                error.fix()
-            ),
-            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } => fix.into(),
-            Self::NotReplicable { fix, .. } => fix.text.as_str().into(),
-            Self::BinlogPurged { is_skippable, .. } => {
-                let skip = if *is_skippable {
-                    ". If these transactions changed no table of the job, you can run `peer skip JOB GTID --reason TEXT` for each \
-                     of them, and then `peer restart JOB`"
-                } else {
-                    ""
-                };
-                format!("keep the binary logs for longer than the job's longest pause{skip}").into()
-            }
-            Self::DdlFailed { missing_table: Some(table), .. } => format!("the target has lost table {table}").into(),
-            Self::DdlFailed { .. } => {
-                "remove the cause of the error, or change the tables on the target manually so that their definitions match the \
-                 source; then run `peer restart`"
-                    .into()
-            }
-            Self::DdlUnclear { table, .. } => redactable!(
-                "change {table} on the target to either the expected or the previous definition, then run `peer restart`. The \
-                 job skips the statement if the table has the expected definition, and otherwise runs it again"
-            ),
-            Self::DdlWaits { .. } => {
-                "review the statement. If you make the change on the target manually, the job detects that when it continues"
-                    .into()
-            }
-            Self::ShardsDisagree { .. } => {
-                "on the target, change the column to a type that can store the values of both shards. Then run `peer resume`, \
-                 which leaves the column unchanged and resynchronizes the altered shard"
-                    .into()
-            }
-            Self::NotSkippable { .. } => {
-                "let the job apply the statement anyway. If you alter the tables on the target manually to match the source, the \
-                 job detects that when it continues"
-                    .into()
-            }
-            Self::BrokenStream { .. } => {
-                "No action needed: the binary log will be read again. If this persists, the binlog file on the source is \
-                 damaged."
-                    .into()
-            }
-            Self::ForeignProgress { .. } => FenceRow::FOREIGN_PROGRESS_FIX.into(),
-        }
-    }
+/// The fix for a row image that lacks columns.
+pub(crate) fn log_full_rows() -> Action {
+    Action::sql("SET GLOBAL binlog_row_image = FULL")
+        .on(Side::Source)
+        .then(Remedy::Resync)
+        .note("Clients must reconnect to use the setting.")
 }
 
-/// Returns the configuration line that pins a server's certificate. `secret` names the secret that the job logs in with.
-pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
+/// The fix for a generated column that the target cannot compute.
+pub(crate) fn store_plainly(column: &Redactable, table: &str) -> Action {
+    Action::edit_job(redactable!(
+        "set to = {{ plain_columns = [\"{}\"] }} in the [[tables]] entry of {table}",
+        column
+    ))
+    .note("The target then stores the source's values in an ordinary column.")
+}
+
+/// Returns the action that pins a server's certificate. `secret` names the secret that the job logs in with.
+pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action {
     match (certificate, secret) {
-        (Some(digits), Some(secret)) => format!(
-            "peer secret trust {secret}\nFirst check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}. Then run \
-             the `peer secret trust` command on each machine that may run the task. Add `--server-ca FILE` to accept renewed \
-             certificates too"
-        ),
-        (Some(digits), None) => format!(
+        (Some(digits), Some(secret)) => Action::manual(format!(
+            "check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}"
+        ))
+        .then(Action::shell(format!("peer secret trust {secret}")))
+        .note("Repeat it wherever the secret exists; --server-ca FILE also accepts renewals."),
+        (Some(digits), None) => Action::manual(format!(
             "certificate = \"sha256:{digits}\"\nFirst check that this is the fingerprint that {PRINT_FINGERPRINT}. Then add the \
              line next to `host` in the job"
-        ),
-        (None, _) => "enable TLS on the server (MySQL creates its own certificates with auto_generate_certs) and remove tls = \
-            \"disabled\" from the job; `peer check` then prints the line that pins the server's certificate"
-            .into(),
-    }
-}
-
-fn mismatch_fix(gtid: &str) -> String {
-    let decide = match gtid {
-        "" => String::new(),
-        gtid => format!(
-            "Decide with `peer resolve JOB --keep source` or `--keep target`, or skip the transaction with `peer skip JOB {gtid} --reason TEXT`. "
-        ),
-    };
-    format!(
-        "`peer conflicts JOB` shows both rows. {decide}You can also make the target's row identical to the source's, and run `peer resume JOB`"
-    )
-}
-
-/// Returns the fix for a server error: SQL for the target where possible, followed by ` -- ` and an explanation. `table` is the
-/// affected table, if known; column and constraint names come from the server's message.
-pub(crate) fn suggested_fix(code: u16, message: &str, table: Option<&TableName>) -> String {
-    let table = table.map_or_else(|| "the table".to_owned(), quote::table);
-    let named = server_message::first_quoted(message).unwrap_or("…");
-    let constraint = server_message::constraint(message).unwrap_or("…");
-    let tablespace = server_message::tablespace(message).unwrap_or("…");
-    let by_hand = |without: &str| {
-        format!(
-            "create {table} on the target manually, without {without} (the job uses an existing table that has the same \
-            columns and key)"
-        )
-    };
-    let plain = |column: &str| {
-        format!(
-            "set to = {{ plain_columns = [\"{column}\"] }} in the [[tables]] entry of {table} and submit the job again: the \
-             target then stores the source's values in an ordinary column"
-        )
-    };
-    match code {
-        1045 | 1698 => "check this database's `user` and `password` in the job or in its secret, and that the account may log in \
-            from the peer's host".into(),
-        1820 | 1862 => "the password of the account has expired: set a new one with ALTER USER".into(),
-        3118 | 3955 => "the account is locked: unlock it with ALTER USER … ACCOUNT UNLOCK".into(),
-        1044 | 1142 | 1143 | 1227 | 1370 => "grant the account the privilege named in the error message".into(),
-        1049 => "create the database, or correct its name in the job".into(),
-        1040 | 1203 => "raise max_connections, or wait until the connection is retried".into(),
-        1129 | 1130 => "allow the account to connect from this peer's host; the task moves to a peer from which the account may \
-            connect".into(),
-        1205 | 1213 => "No action needed: the operation will be retried. If this persists, find out which session holds the \
-            locks on the target.".into(),
-        1290 | 1836 => "the server is read-only: point the job at the writable server, or wait for the switch to finish".into(),
-        1021 | 1114 => "free up disk space on the server; the operation is retried automatically".into(),
-        1153 | 1301 | 3068 => "SET PERSIST max_allowed_packet = 1073741824 -- on the target".into(),
-        1220 => "the binary log has an event larger than max_allowed_packet: SET PERSIST max_allowed_packet = 1073741824 -- on the source".into(),
-        1236 => "if the server refuses an anonymous transaction, set gtid_mode = ON_PERMISSIVE until the job has caught up, and run \
-            `peer restart JOB`. Otherwise the source's binary log was purged, reset or restored".into(),
-
-        // Errors in table definitions.
-        1064 => format!(
-            "the target does not support this syntax, because it is older than the source. Replicate to a server of the same or \
-             a later version (VECTOR needs 9.0), or omit the unsupported column from `columns` in the [[tables]] entry of {table}"
-        ),
-        1067 => by_hand("the rejected default value"),
-        1071 | 1170 => by_hand("the index named in the error message, or shorten that index on the source"),
-        1118 | 1139 => {
-            format!("ALTER TABLE {table} ROW_FORMAT = DYNAMIC -- on the source, or make its longest columns TEXT or BLOB there")
-        }
-        1005 | 1215 | 1822 | 3734 | 3780 | 6125 => format!(
-            "on the source, give the columns of foreign key `{constraint}` the same types and character sets in both tables, and \
-             add a unique key on the parent's columns; or {}",
-            by_hand("that foreign key")
-        ),
-        1826 | 3822 => format!(
-            "another table in the schema already has a constraint `{constraint}`. Drop that constraint, or drop the other table \
-             if it is an old copy"
-        ),
-        1273 | 1115 => by_hand("the unsupported collation, or convert the source table to a collation that both servers support"),
-        1291 => format!("on the source, rename the duplicate ENUM or SET members of column `{named}` of {table}"),
-        1478 | 1031 | 1911 => by_hand("the option named in the error message"),
-        1503 => format!(
-            "add the partitioning columns to every unique key of {table} on the source, or {}",
-            by_hand("partitions")
-        ),
-        3185 => "set up a keyring on the target, or remove ENCRYPTION from the table on the source".into(),
-        3121 => "add the directory to innodb_directories on the target, and restart the target".into(),
-        3510 => format!(
-            "CREATE TABLESPACE {} ADD DATAFILE {} ENGINE = InnoDB -- on the target",
-            quote::identifier(tablespace),
-            quote::text(&format!("{tablespace}.ibd"))
-        ),
-        3763 => plain(named),
-        3758 => by_hand("the rejected functional index"),
-        3770 => by_hand(&format!(
-            "the default of column `{named}`, because the replicated rows already contain the column's values"
         )),
-        3814 => by_hand(&format!("the CHECK constraint `{constraint}`, which the source has already enforced")),
-        3730 => format!("drop the foreign key `{constraint}` on the target; this foreign key belongs to a table that is not in \
-            the job"),
-
-        // Errors in rows.
-        1146 => format!(
-            "if {table} was renamed or has a current backup, restore it on the target, including its rows. Otherwise every job that \
-             writes to it must resynchronize it"
-        ),
-        1054 => format!("if someone has renamed column `{named}` of {table} on the target, rename it back"),
-        1048 | 1364 => format!("make column `{named}` of {table} nullable on the target, or give it a default, as on the source"),
-        1264 | 1265 | 1406 => format!("change column `{named}` of {table} on the target to the same type as on the source"),
-        _ if NOT_COMPUTABLE.contains(&code) => match server_message::column(message) {
-            Some(column) => plain(column),
-            None => format!("the target cannot compute a generated column for this row. For that column, {}", plain("…")),
-        },
-        1419 => "SET PERSIST log_bin_trust_function_creators = ON -- on the target".into(),
-        1436 => "start the target with thread_stack = 1M or more".into(),
-        1451 | 1452 => format!("insert the parent row on the target, or add the parent table of {table} to the job"),
-        3105 => format!("change column `{named}` of {table} on the target to a non-generated column, as on the source"),
-        3819 => format!(
-            "ALTER TABLE {table} ALTER CHECK {} NOT ENFORCED -- on the target",
-            quote::identifier(constraint)
-        ),
-        _ => format!(
-            "on the target, fix the problem that the error message describes. Alternatively, change how {table} is replicated \
-             (docs/guides/tables.md), or exclude the table with [[exclude]]"
-        ),
+        (None, _) => "enable TLS on the server, and do not connect with tls = \"disabled\"".into(),
     }
+}
+
+/// Returns the fix for a server error. `table` is the affected table, if known. Names that are taken from the server's message are as
+/// sensitive as the message.
+pub(crate) fn suggested_fix(code: u16, message: &Redactable, table: Option<&TableName>) -> Action {
+    let quoted = table.map_or_else(|| "the table".to_owned(), quote::table);
+    let specific = match code {
+        1049 | 1054 | 1146 if table.is_some() => Some(Remedy::ResyncTable.into()),
+        1236 if server_message::is_anonymous_refused(message) => Some(
+            Action::sql("SET GLOBAL gtid_mode = ON_PERMISSIVE")
+                .on(Side::Source)
+                .note("Set it to ON again when the job has caught up."),
+        ),
+        _ => server_fix(code)
+            .or_else(|| definition_fix(code, message, &quoted))
+            .or_else(|| row_fix(code, message, &quoted)),
+    };
+    specific.unwrap_or_else(|| "remove the cause of this error on the server".into())
+}
+
+fn name_in(message: &Redactable, extract: fn(&str) -> Option<&str>) -> Redactable {
+    message.map(|message| extract(message).unwrap_or("…").to_owned())
+}
+
+fn server_fix(code: u16) -> Option<Action> {
+    let largest_packet = || Action::sql("SET GLOBAL max_allowed_packet = 1073741824");
+    Some(match code {
+        1045 | 1698 => Action::manual("check the user and the password, and that the account may log in from this host")
+            .then(Remedy::Password),
+        1820 | 1862 => "set the account's expired password again with ALTER USER … IDENTIFIED BY".into(),
+        3118 | 3955 | 4151 => "unlock the account with ALTER USER … ACCOUNT UNLOCK".into(),
+        1044 | 1142 | 1143 | 1227 | 1370 => "grant the account the privilege named in the error message".into(),
+        1049 => "create the database".into(),
+        1040 => "raise max_connections on the server".into(),
+        1203 | 1226 => "raise the account's limit that the error message names".into(),
+        1129 | 1130 => "allow the account to connect from this host".into(),
+        1047 | 1053 | 3168 => Action::nothing("The server is tried until it is available."),
+        3032 => Action::sql("SET GLOBAL offline_mode = OFF").note("Do this only when the maintenance has ended."),
+        1205 | 1213 => Action::nothing("The operation is retried. If this persists, find out which session holds the locks."),
+        1290 | 1836 => Action::sql("SET GLOBAL read_only = OFF").note("Do this only if the server is still meant to be written."),
+        1021 | 1114 => "free up disk space on the server".into(),
+        1153 | 1301 | 3068 => largest_packet(),
+        1220 => largest_packet().on(Side::Source),
+        1236 => Remedy::Resync.into(),
+        1419 => Action::sql("SET GLOBAL log_bin_trust_function_creators = ON").on(Side::Target),
+        1436 => "start the target with thread_stack = 1M or more".into(),
+        _ => return None,
+    })
+}
+
+fn definition_fix(code: u16, message: &Redactable, table: &str) -> Option<Action> {
+    let named = name_in(message, server_message::first_quoted);
+    let constraint = name_in(message, server_message::constraint);
+    let create_without =
+        |feature: Redactable| Action::manual(redactable!("create {table} on the target manually, without {}", feature));
+    Some(match code {
+        1064 => format!("upgrade the target to a version that supports the definition of {table} (VECTOR needs 9.0)").into(),
+        1067 => create_without("the rejected default value".into()),
+        1071 | 1170 => create_without("the index named in the error message".into()),
+        1118 | 1139 => Action::sql(format!("ALTER TABLE {table} ROW_FORMAT = DYNAMIC")).on(Side::Source),
+        1005 | 1215 | 1822 | 3734 | 3780 | 6125 => create_without(redactable!("foreign key `{}`", constraint)),
+        1826 | 3822 => redactable!(
+            "drop the constraint `{}` from the other table in the target's schema that has it",
+            constraint
+        )
+        .into(),
+        1273 | 1115 => create_without("the unsupported collation".into()),
+        1291 => redactable!(
+            "on the source, rename the duplicate ENUM or SET members of column `{}` of {table}",
+            named
+        )
+        .into(),
+        1478 | 1031 | 1911 => create_without("the option named in the error message".into()),
+        1503 => create_without("partitions".into()),
+        3185 => "set up a keyring on the target".into(),
+        3121 => "add the directory to innodb_directories on the target, and restart the target".into(),
+        3510 => Action::sql(name_in(message, server_message::tablespace).map(|name| {
+            let file = quote::text(&format!("{name}.ibd"));
+            format!(
+                "CREATE TABLESPACE {} ADD DATAFILE {file} ENGINE = InnoDB",
+                quote::identifier(name)
+            )
+        }))
+        .on(Side::Target),
+        3763 => store_plainly(&named, table),
+        3758 => create_without("the rejected functional index".into()),
+        3770 => create_without(redactable!("the default of column `{}`", named)),
+        3814 => create_without(redactable!("the CHECK constraint `{}`", constraint)),
+        3730 => redactable!(
+            "drop the foreign key `{}` on the target, whose table is not replicated",
+            constraint
+        )
+        .into(),
+        _ => return None,
+    })
+}
+
+fn row_fix(code: u16, message: &Redactable, table: &str) -> Option<Action> {
+    let named = name_in(message, server_message::first_quoted);
+    Some(match code {
+        1048 | 1364 => redactable!("make column `{}` of {table} nullable on the target", named).into(),
+        1264 | 1265 | 1406 => redactable!(
+            "change column `{}` of {table} on the target to the same type as on the source",
+            named
+        )
+        .into(),
+        _ if NOT_COMPUTABLE.contains(&code) => store_plainly(&name_in(message, server_message::column), table),
+        1451 => format!("on the target, drop the foreign key to {table} that the error message names").into(),
+        1452 => format!("insert the missing parent row of {table} on the target").into(),
+        3105 => redactable!("change column `{}` of {table} on the target to a non-generated column", named).into(),
+        3819 => {
+            let constraint = name_in(message, server_message::constraint).map(quote::identifier);
+            Action::sql(redactable!("ALTER TABLE {table} ALTER CHECK {} NOT ENFORCED", constraint)).on(Side::Target)
+        }
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
@@ -315,14 +174,14 @@ mod tests {
 
     fn fix(code: u16, message: &str) -> String {
         let name = TableName::new("s", "t");
-        suggested_fix(code, message, Some(&name))
+        suggested_fix(code, &message.into(), Some(&name)).to_string()
     }
 
     #[test]
     fn common_errors_suggest_fix_with_table_name() {
         let general = fix(9_999, "");
         for code in [
-            1005, 1064, 1067, 1071, 1118, 1146, 1215, 1292, 1364, 1366, 1406, 1452, 1478, 1503, 3105, 3780, 3819, 6125,
+            1005, 1064, 1067, 1071, 1118, 1215, 1292, 1364, 1366, 1406, 1452, 1478, 1503, 3105, 3780, 3819, 6125,
         ] {
             let fix = fix(code, "column 'c'");
             assert!(fix.contains("`s`.`t`") && fix != general, "{code}: {fix}");

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use peer_replication::check::schema_pattern;
 use peer_replication::cutover::{AccountPrivileges, GLOBAL};
+use peer_replication::diagnostic::Action;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::sql::token::{Escapes, spanned, tokens};
@@ -151,7 +152,7 @@ impl Grants {
 
     /// Returns `GRANT` statements for `privileges`, one for each schema in which the account lacks any of them on any of
     /// `tables`. Returns `None` if nothing is missing.
-    pub(crate) fn missing_grants(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
+    pub(crate) fn missing_grants(&self, privileges: &[&str], tables: &[TableName]) -> Option<Action> {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();
         let grant = |schema: &&str| {
@@ -159,7 +160,7 @@ impl Grants {
             let scope = self.scope(schema);
             format!("GRANT {privileges} ON {scope} TO {}", self.account)
         };
-        (!schemas.is_empty()).then(|| schemas.iter().map(grant).collect::<Vec<_>>().join("; "))
+        (!schemas.is_empty()).then(|| schemas.iter().map(grant).map(Action::sql).collect())
     }
 
     fn grants(&self, privilege: &str, is_on: impl Fn(&str) -> bool) -> bool {

@@ -12,7 +12,7 @@ use mysql_common::proto::MySerialize;
 use peer_flow::login::TrustedCa;
 use peer_flow::login::credentials::{Credentials, UnusableSecret};
 use peer_flow::login::secrets::read_ca;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use peer_schema::stable_hash::hex256;
 use rustls_pki_types::CertificateDer;
@@ -190,7 +190,7 @@ fn require_issuer(spec: &DatabaseSpec, ca: &TrustedCa, chain: &[CertificateDer<'
     let roots = read_ca(&ca.file).map_err(|error| UnusableSecret::new(spec, error))?;
     let name = ca.server_name.as_ref().unwrap_or(&spec.host);
     tls::verify_issuer(chain, roots, name).map_err(|reason| {
-        Error::refused(Fault::new(
+        Error::refused(Diagnostic::new(
             ErrorCode::UnprovenServer,
             format!("database {}:{}", spec.host, spec.port),
             format!("the server has no valid certificate for `{name}` from the secret's CA: {reason}"),

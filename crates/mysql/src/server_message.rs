@@ -5,6 +5,11 @@ pub(crate) fn is_duplicate_replica(message: &str) -> bool {
     message.contains("same server_uuid/server_id")
 }
 
+/// Whether an error 1236 means that `gtid_mode = ON` keeps the server from sending a transaction without a GTID.
+pub(crate) fn is_anonymous_refused(message: &str) -> bool {
+    message.contains("anonymous transaction") && message.contains("GTID_MODE")
+}
+
 /// Extracts the first quoted name, which is the column in errors such as 1048, 1054 and 1406.
 pub(crate) fn first_quoted(message: &str) -> Option<&str> {
     message.split('\'').nth(1).filter(|name| !name.is_empty())

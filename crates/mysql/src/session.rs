@@ -140,12 +140,12 @@ impl Session {
         };
         let (version, uuid) = session.identify_server().await?;
         let Some(flavor) = Flavor::new(&version) else {
-            return Err(Error::Unsuitable {
-                object: format!("server {}", session.address),
-                found: version.into(),
-                expected: SUPPORTED.into(),
-                fix: "point the job at a supported server, or upgrade this server".into(),
-            });
+            return Err(Error::unsuitable(
+                format!("server {}", session.address),
+                version,
+                SUPPORTED,
+                "use a supported server version",
+            ));
         };
         (session.server_uuid, session.version, session.flavor) = (uuid, version, flavor);
         prepared?;

@@ -2,6 +2,7 @@
 //!
 //! A suggestion must therefore not break applications or later suggestions. `peer` never runs these statements itself.
 
+use peer_replication::diagnostic::Action;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::Column;
@@ -14,7 +15,7 @@ const ASIDE: &str = "_before_peer";
 /// comment. An older server would then silently add a visible column, and every `INSERT` without a column list would fail. A
 /// syntax error is safer, because it changes nothing.
 pub(crate) const ADD_KEY_NOTE: &str =
-    "before MySQL 8.0.23, omit INVISIBLE, but first check that no application uses SELECT * or INSERT without a column list";
+    "Before MySQL 8.0.23, omit INVISIBLE, but first check that no application uses SELECT * or INSERT without a column list.";
 
 /// Returns SQL that adds an invisible primary key, so that `INSERT INTO t VALUES (…)` and `SELECT *` keep working. The new
 /// column's name differs from all of `columns`.
@@ -40,15 +41,16 @@ pub(crate) fn end_prepared(xids: &[String]) -> String {
 
 /// Returns SQL that moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint
 /// names are unique per schema and would collide with those of the new table.
-pub(crate) fn rename_to_backup(table: &TableName) -> String {
+pub(crate) fn rename_to_backup(table: &TableName) -> Action {
     let kept: String = table.schema.chars().take(NAME_CHARS_MAX - ASIDE.len()).collect();
     let schema = format!("{kept}{ASIDE}");
-    format!(
-        "CREATE SCHEMA IF NOT EXISTS {}; RENAME TABLE {} TO {}",
-        quote::identifier(&schema),
+    let create = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&schema));
+    let rename = format!(
+        "RENAME TABLE {} TO {}",
         quote::table(table),
         quote::qualified(&schema, &table.table)
-    )
+    );
+    Action::sql(create).then(Action::sql(rename))
 }
 
 #[cfg(test)]
@@ -81,6 +83,9 @@ mod tests {
     #[test]
     fn backup_schema_name_fits_limit() {
         let sql = rename_to_backup(&TableName::new("s".repeat(64), "t"));
-        assert!(sql.contains(&format!("`{}_before_peer`.`t`", "s".repeat(52))), "{sql}");
+        assert!(
+            sql.sentence().contains(&format!("`{}_before_peer`.`t`", "s".repeat(52))),
+            "{sql}"
+        );
     }
 }

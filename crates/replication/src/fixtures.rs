@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::disposition::Disposition;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::job::ErrorReport;
 use crate::job::spec::{Constraint, JobSpec};
-use crate::job::status::ErrorReport;
 
 pub fn constraint(attribute: &str, value: &str) -> Constraint {
     Constraint {
@@ -29,17 +30,6 @@ pub fn spec(name: &str) -> JobSpec {
 
 impl ErrorReport {
     pub fn fatal(code: ErrorCode, text: &str, fix: &str) -> Self {
-        Self {
-            at: "t".into(),
-            class: Disposition::Fatal,
-            code,
-            text: text.into(),
-            summary: None,
-            gtid: None,
-            fix: fix.into(),
-            remedy: None,
-            faults: Vec::new(),
-            repeated: None,
-        }
+        Self::new(String::new(), Disposition::Fatal, Diagnostic::stating(code, "job", text, fix))
     }
 }

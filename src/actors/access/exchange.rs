@@ -12,7 +12,7 @@ use peer_cluster::access::{
     AuditEntry, AuditRecord, AuditSeen, Caller, Introducer, RevocationList, TokenRecord, TokenTable, admit_records,
 };
 use peer_cluster::membership::member::{MemberState, find, name_of};
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::NodeId;
 use peer_replication::wire::Json;
 use peer_schema::stable_hash::hex256;
@@ -189,10 +189,10 @@ impl SharedAccess {
         seen: &AuditSeen,
         sender: &NodeId,
         key: Option<&Introducer>,
-    ) -> Result<Response, Fault> {
+    ) -> Result<Response, Diagnostic> {
         self.merge_tokens(theirs, sender, key).await;
         let records = self.audit.after(seen.clone(), RECORD_BYTES_MAX).await;
-        let records = Json::new(records.map_err(|error| error.fault())?);
+        let records = Json::new(records.map_err(|error| error.diagnostic())?);
         let tokens = Json::new((*self.tokens.table()).clone());
         Ok(Response::AccessShared { tokens, records })
     }

@@ -9,7 +9,7 @@ use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase
 use peer_cluster::job_table::{HoldKind, JobRecord, Register};
 use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{Inventory, ItemFilter, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::document::to_document;
 use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
@@ -81,11 +81,11 @@ struct Driver<'a> {
     servers: ServerPair<'a>,
     is_comparison_quick: bool,
     /// The error to report if the cut-over does not succeed.
-    failure: Option<Fault>,
+    failure: Option<Diagnostic>,
 }
 
 impl Driver<'_> {
-    async fn perform_with_timeout(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
+    async fn perform_with_timeout(&mut self, step: &CutoverStep) -> Result<StepOutcome, Diagnostic> {
         let peer = self.peer;
         let job = &self.spec.name;
         let number = self.state.number;
@@ -113,7 +113,7 @@ impl Driver<'_> {
         }
     }
 
-    async fn perform(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
+    async fn perform(&mut self, step: &CutoverStep) -> Result<StepOutcome, Diagnostic> {
         let of_source = |answer: ServerReply| StepOutcome::Source(answer.is_committed, answer.executed);
         let terms = self.state.terms();
         if matches!(step, CutoverStep::Retire | CutoverStep::StartFailback | CutoverStep::Open) {
@@ -160,7 +160,7 @@ impl Driver<'_> {
         Ok(StepOutcome::Done)
     }
 
-    async fn migrate_objects(&mut self) -> Result<(), Fault> {
+    async fn migrate_objects(&mut self) -> Result<(), Diagnostic> {
         let objects = self.state.missing.iter().chain(&self.state.existing);
         let mut inventory = Inventory::of_objects(objects, &ItemFilter::default());
         let copied = self.servers.copy_objects(&self.state.missing, &mut inventory).await;
@@ -186,7 +186,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn prepare(&mut self) -> Result<(), Fault> {
+    async fn prepare(&mut self) -> Result<(), Diagnostic> {
         // Create the schema objects before comparing the data, which may take hours. That way, the cut-over fails early if the
         // target rejects an object.
         if self.state.options.objects {
@@ -210,7 +210,7 @@ impl Driver<'_> {
 
     /// Checks that the server has not failed over since the readiness check. For the target, also checks that it has not become
     /// writable, as it may after a restart. Returns the server's executed transactions.
-    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<TransactionSet, Fault> {
+    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<TransactionSet, Diagnostic> {
         let found = RemoteServer::new(self.peer, self.spec, task).inspect().await?;
         let is_open = found.is_writable && self.state.was_target_read_only || !found.is_offline && self.state.uses_offline_mode;
         if task == Task::Sink && is_open {
@@ -240,7 +240,7 @@ impl Driver<'_> {
         }
     }
 
-    async fn compare(&mut self, when: &str) -> Result<(), Fault> {
+    async fn compare(&mut self, when: &str) -> Result<(), Diagnostic> {
         let report = compare(self.peer, self.spec, self.state.number, self.state.options.no_verify).await?;
         self.note(if self.state.options.no_verify {
             "Compared the table definitions only, not the rows.".to_owned()
@@ -251,7 +251,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn block_writes(&mut self) -> Result<ServerReply, Fault> {
+    async fn block_writes(&mut self) -> Result<ServerReply, Diagnostic> {
         self.send_to_source(&ServerCommand::Hold(self.state.terms()))
             .await
             .map_err(|fault| match fault.code {
@@ -265,7 +265,7 @@ impl Driver<'_> {
             })
     }
 
-    async fn drain(&mut self, executed: &TransactionSet) -> Result<(), Fault> {
+    async fn drain(&mut self, executed: &TransactionSet) -> Result<(), Diagnostic> {
         if self.state.options.wait_for_quiet {
             self.note("Waiting until applications stop writing to the job's tables.".to_owned())
                 .await;
@@ -323,7 +323,7 @@ impl Driver<'_> {
     /// Returns a position that proves what the target has applied. This is the target's GTID set or, if GTIDs are not used, the
     /// job's position as stored on the target. The target's own binlog file position is no proof, because it keeps advancing even
     /// after the target has lost transactions.
-    async fn target_evidence(&mut self, executed: TransactionSet) -> Result<TransactionSet, Fault> {
+    async fn target_evidence(&mut self, executed: TransactionSet) -> Result<TransactionSet, Diagnostic> {
         if executed.form().is_some_and(|form| form != PositionForm::File) {
             return Ok(executed);
         }
@@ -341,7 +341,7 @@ impl Driver<'_> {
 
     /// Checks that the target still has all transactions that were drained from the source. The target's address may now point to
     /// a lagging replica, or the target may have lost transactions in a crash.
-    async fn expect_drained_target(&mut self) -> Result<(), Fault> {
+    async fn expect_drained_target(&mut self) -> Result<(), Diagnostic> {
         let executed = self.servers.target.inspect().await?.executed;
         let found = self.target_evidence(executed).await?;
         let missing = self.state.target_executed.subtract(&found);
@@ -363,7 +363,7 @@ impl Driver<'_> {
 
     /// Waits until the source is quiet: no transaction is writing to the job's tables, the target has caught up, and no row has
     /// been replicated for `QUIET`.
-    async fn await_idle(&mut self) -> Result<(), Fault> {
+    async fn await_idle(&mut self) -> Result<(), Diagnostic> {
         let mut written = None;
         let mut since = Instant::now();
         loop {
@@ -387,7 +387,7 @@ impl Driver<'_> {
     /// Waits until the target has applied the transactions that the source committed before it was closed to writes. If the job
     /// is paused or has failed, this step fails and is retried. If an operator stops or purges the job instead, the cut-over
     /// continues without those transactions.
-    async fn drain_late_transactions(&mut self) -> Result<(), Fault> {
+    async fn drain_late_transactions(&mut self) -> Result<(), Diagnostic> {
         let is_retired = || {
             self.record()
                 .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
@@ -434,7 +434,7 @@ impl Driver<'_> {
 
     /// Stops the job, and then creates the triggers on the target. If the triggers existed there earlier, they could fire for the
     /// changes that the job applies.
-    async fn retire(&mut self) -> Result<(), Fault> {
+    async fn retire(&mut self) -> Result<(), Diagnostic> {
         let job = &self.spec.name;
         if self
             .failback()
@@ -482,7 +482,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn start_failback(&mut self) -> Result<(), Fault> {
+    async fn start_failback(&mut self) -> Result<(), Diagnostic> {
         let name = failback_name(&self.spec.name);
         let instance = self.state.failback_instance();
         let known = self.failback();
@@ -607,7 +607,7 @@ impl Driver<'_> {
     }
 
     /// Waits until a job is streaming and its status satisfies `is_wanted`. Fails as soon as the job is put on hold or purged.
-    async fn await_sink(&self, job: &JobName, is_wanted: impl Fn(&SinkStatus) -> bool) -> Result<SinkStatus, Fault> {
+    async fn await_sink(&self, job: &JobName, is_wanted: impl Fn(&SinkStatus) -> bool) -> Result<SinkStatus, Diagnostic> {
         let current = || {
             if *job == self.spec.name {
                 self.record()
@@ -626,7 +626,7 @@ impl Driver<'_> {
 
     /// Sends a request to the source, and returns the response with the position in the form that the job uses (GTID set or file
     /// position).
-    async fn query_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
+    async fn query_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
         let mut answer = self.servers.source.ask(order).await?;
         if self.state.has_file_position {
             if answer.log_end.is_empty() {
@@ -641,7 +641,7 @@ impl Driver<'_> {
     }
 
     /// Retries a request until the source responds. The caller must apply a timeout.
-    async fn send_to_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
+    async fn send_to_source(&mut self, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
         loop {
             match self.query_source(order).await {
                 Err(fault) if is_transient(&fault) => sleep(RETRY_DELAY).await,
@@ -663,7 +663,7 @@ impl Driver<'_> {
             .unwrap_or_default()
     }
 
-    fn fault(&self, found: &str, expected: &str) -> Fault {
+    fn fault(&self, found: &str, expected: &str) -> Diagnostic {
         switch_refused(
             &self.spec.name,
             found,
@@ -680,7 +680,7 @@ impl Driver<'_> {
         self.store().await;
     }
 
-    async fn report_wait(&mut self, fault: Fault) {
+    async fn report_wait(&mut self, fault: Diagnostic) {
         if self.state.fault.as_ref() != Some(&fault) {
             warn!(job = %self.spec.name, error = %fault, "switch cannot continue, retrying");
             self.state.fault = Some(fault);
@@ -700,7 +700,7 @@ impl Driver<'_> {
         }
     }
 
-    async fn change(&self, job: &JobName, change: JobTableChange) -> Result<(), Fault> {
+    async fn change(&self, job: &JobName, change: JobTableChange) -> Result<(), Diagnostic> {
         let changed = self.peer.jobs().change(job, change).await;
         let refused = |error| {
             switch_refused(

@@ -7,7 +7,7 @@ use peer_cluster::cutover::{Cutover, switch_refused};
 use peer_replication::cutover::{
     Inventory, ItemName, ItemOutcome, ItemResult, ObjectDefinition, ObjectKind, ServerCommand, ServerObject, definition_result,
 };
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
 use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
@@ -37,7 +37,11 @@ impl<'a> ServerPair<'a> {
     }
 
     /// Compares the objects that the target already has, and records them in the inventory.
-    pub(super) async fn compare_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Fault> {
+    pub(super) async fn compare_objects(
+        &mut self,
+        objects: &[ServerObject],
+        inventory: &mut Inventory,
+    ) -> Result<(), Diagnostic> {
         for object in objects {
             let result = match self.compare_object(object).await {
                 Err(fault) if is_transient(&fault) => return Err(fault),
@@ -49,7 +53,7 @@ impl<'a> ServerPair<'a> {
         Ok(())
     }
 
-    async fn compare_object(&mut self, object: &ServerObject) -> Result<ItemResult, Fault> {
+    async fn compare_object(&mut self, object: &ServerObject) -> Result<ItemResult, Diagnostic> {
         let unreadable = || Err("its definition cannot be read".to_owned());
         if object.kind == ObjectKind::User {
             let show = ServerCommand::ShowAccount(object.clone(), self.schemas.clone());
@@ -64,7 +68,7 @@ impl<'a> ServerPair<'a> {
     }
 
     /// Refuses the switch if an item has failed, and names all such items.
-    pub(super) fn require_verified(&self, inventory: &Inventory) -> Result<(), Fault> {
+    pub(super) fn require_verified(&self, inventory: &Inventory) -> Result<(), Diagnostic> {
         let failed = inventory.with_outcome(ItemOutcome::Failed).next();
         let Some(first) = failed else { return Ok(()) };
         Err(switch_refused(
@@ -83,7 +87,7 @@ impl<'a> ServerPair<'a> {
     ///
     /// # Errors
     /// The first error of that last round.
-    pub(super) async fn copy_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Fault> {
+    pub(super) async fn copy_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Diagnostic> {
         let mut left: Vec<&ServerObject> = objects.iter().collect();
         while !left.is_empty() {
             let mut failed = Vec::new();
@@ -101,7 +105,7 @@ impl<'a> ServerPair<'a> {
         Ok(())
     }
 
-    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<ItemResult, Fault> {
+    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<ItemResult, Diagnostic> {
         let carried = async {
             let order = match object.kind {
                 ObjectKind::User => {
@@ -141,18 +145,15 @@ impl<'a> ServerPair<'a> {
                 ErrorCode::LockConflict => "end the target transaction that is using this object's table; to find it, query \
                      information_schema.INNODB_TRX on the target"
                     .into(),
-                ErrorCode::MissingPrivilege => format!("run `peer grants {} --switch --objects --apply`", self.spec.name).into(),
+                ErrorCode::MissingPrivilege => Action::job_command("grants", &["--switch", "--objects", "--apply"]),
                 ErrorCode::SecretUseForbidden => fault.fix.clone(),
-                _ if fault.found.to_string().contains("answered error 1419") => {
-                    "run SET GLOBAL log_bin_trust_function_creators = ON on the target and leave it on during the switch".into()
-                }
+                ErrorCode::UntrustedCreator => fault.fix.clone().note("Leave it on during the switch."),
                 // The job would fail if the target had a trigger.
                 _ if object.kind == ObjectKind::Trigger => {
                     "correct the trigger on the source, or drop it there and create it on the target after the switch".into()
                 }
                 _ => format!(
-                    "correct the object on the source. Alternatively, create it on the target manually, and add --exclude '{}'. If \
-                     it is an account, also create its grants",
+                    "create the object on the target manually, with its grants if it is an account, and add --exclude '{}'",
                     ItemName::from(object).pattern()
                 )
                 .into(),
@@ -167,7 +168,7 @@ impl<'a> ServerPair<'a> {
     }
 
     /// Refuses the switch if the stored programs of a server are no longer those that were copied and compared.
-    pub(super) async fn require_same_programs(&mut self, cutover: &Cutover) -> Result<(), Fault> {
+    pub(super) async fn require_same_programs(&mut self, cutover: &Cutover) -> Result<(), Diagnostic> {
         if !cutover.options.objects {
             return Ok(());
         }
@@ -191,7 +192,7 @@ impl<'a> ServerPair<'a> {
 
     /// Raises the target's `AUTO_INCREMENT` counters to the source's values, so that the target does not reuse the ids of deleted
     /// or rolled-back rows.
-    pub(super) async fn copy_counters(&mut self) -> Result<(), Fault> {
+    pub(super) async fn copy_counters(&mut self) -> Result<(), Diagnostic> {
         let order = ServerCommand::ReadCounters(self.schemas.clone());
         let wanted = self.spec.scope().selector();
         let source = self.source.ask(&order).await?.counters.into_iter();
@@ -222,7 +223,11 @@ impl<'a> ServerPair<'a> {
 }
 
 /// Whether the program on the server `copy` has the definition of the one on `original`, or was created from it.
-async fn is_copy(object: &ServerObject, original: &mut RemoteServer<'_>, copy: &mut RemoteServer<'_>) -> Result<bool, Fault> {
+async fn is_copy(
+    object: &ServerObject,
+    original: &mut RemoteServer<'_>,
+    copy: &mut RemoteServer<'_>,
+) -> Result<bool, Diagnostic> {
     let Some(definition) = original.ask(&ServerCommand::Show(object.clone())).await?.definition else {
         return Ok(false);
     };
@@ -235,7 +240,7 @@ pub(super) async fn compare(
     spec: &JobSpec,
     number: u32,
     definitions_only: bool,
-) -> Result<VerifyReport, Fault> {
+) -> Result<VerifyReport, Diagnostic> {
     let whole = VerifyRequest {
         one_of: 1,
         cutover: Some(number),

@@ -8,7 +8,7 @@ use peer_replication::cutover::failback::{failback, failback_name, is_reversible
 use peer_replication::cutover::{
     Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey,
 };
-use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::diagnostic::{Action, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
@@ -32,7 +32,7 @@ const PREPARED_MS_MAX: u64 = 1000;
 
 /// Runs the readiness checks. Returns the cut-over's initial state and all faults that prevent it from starting. Notes for the
 /// operator are recorded in the state's `steps`.
-pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Faults) {
+pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Diagnostics) {
     let cutover = Cutover {
         options,
         driver: peer.node().clone(),
@@ -44,7 +44,7 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
         peer,
         spec,
         cutover,
-        faults: Faults::default(),
+        faults: Diagnostics::default(),
     };
     readiness.check_job().await;
     if readiness.faults.is_empty() {
@@ -90,14 +90,13 @@ struct Readiness<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     cutover: Cutover,
-    faults: Faults,
+    faults: Diagnostics,
 }
 
 impl Readiness<'_> {
-    fn refuse(&mut self, found: &str, expected: &str, fix: &str) {
+    fn refuse(&mut self, found: &str, expected: &str, fix: impl Into<Action>) {
         let job = &self.spec.name;
-        self.faults
-            .push(switch_refused(job, found, expected, fix.replace("JOB", &job.0)));
+        self.faults.push(switch_refused(job, found, expected, fix));
     }
 
     async fn check_job(&mut self) {
@@ -120,7 +119,7 @@ impl Readiness<'_> {
             self.refuse(
                 "the job is not streaming",
                 "a running job that has copied all its tables",
-                "see `peer status JOB`",
+                Action::job_command("status", &[]),
             );
         }
         if self.spec.has_loop_guard() {
@@ -149,7 +148,7 @@ impl Readiness<'_> {
             return self.refuse(
                 "cannot list the job's tables on the source",
                 "a reachable source",
-                "see `peer status JOB`, and try again",
+                Action::job_command("status", &[]),
             );
         }
         let mut targets: BTreeSet<_> = tables.iter().map(|table| table.target.schema.clone()).collect();
@@ -231,7 +230,7 @@ impl Readiness<'_> {
                 self.refuse(
                     &found,
                     "the privileges required for a switch",
-                    "run `peer grants JOB --switch --apply`",
+                    Action::job_command("grants", &["--switch", "--apply"]),
                 );
             }
         }
@@ -335,8 +334,9 @@ impl Readiness<'_> {
                     .to_owned(),
             );
         } else if !routines.is_empty() {
-            let fix = "run SET PERSIST offline_mode = ON on the target, so that the switch also puts the source in offline_mode. \
-                Alternatively, change these objects to use SQL SECURITY INVOKER or an unprivileged definer";
+            let fix = Action::sql("SET PERSIST offline_mode = ON")
+                .on(Side::Target)
+                .note("The switch then also puts the source in offline_mode.");
             self.refuse(
                 &format!("any account can bypass read_only by using {}", format_objects(&routines)),
                 "definers that have neither SUPER nor CONNECTION_ADMIN",
@@ -696,7 +696,7 @@ impl Readiness<'_> {
             self.refuse(
                 &format!("the job's account is not allowed to {need}"),
                 "the privileges required for --objects",
-                "run `peer grants JOB --switch --objects --apply`",
+                Action::job_command("grants", &["--switch", "--objects", "--apply"]),
             );
         }
     }
@@ -714,8 +714,7 @@ impl Readiness<'_> {
                 self.refuse(
                     &format!("the target does not have the plugin {plugin}, used by {accounts}"),
                     "accounts that can log in on the target",
-                    "manually create each of these accounts, with its grants, on the target. Alternatively, on MySQL 8.0 and \
-                     later, run ALTER USER … IDENTIFIED WITH caching_sha2_password BY '…' on the source",
+                    "manually create each of these accounts, with its grants, on the target",
                 );
             }
         }

@@ -319,9 +319,9 @@ pub(crate) async fn watch_changes(me: PeerContext, mut table: watch::Receiver<Ar
 
 /// Formats an error for use in nomination and as the reason of the `failed` hold.
 fn error_text(report: Option<&ErrorReport>) -> Redactable {
-    report.map_or_else(Redactable::default, |ErrorReport { code, text, fix, .. }| {
-        let separator = if fix.is_empty() { "" } else { "; " };
-        redactable!("{code} {}{separator}{}", text, fix)
+    report.map_or_else(Redactable::default, |report| {
+        let code = report.code();
+        redactable!("{code} {}", report.text())
     })
 }
 

@@ -15,12 +15,11 @@ use peer_cluster::membership::member::{Member, find, name_of, require_link};
 use peer_cluster::placement::ranking::rank;
 use peer_cluster::placement::{Candidates, JobRankings, PEERS_TO_ASK_MAX, database_peers};
 use peer_mysql::source::binlog::{replica_uuid, server_id};
-use peer_replication::check::finding::Finding;
 use peer_replication::check::{
-    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OnMissingTables, OtherJobs, ReplicaIds, Side, SourceFacts,
+    CheckPart, CheckRequest, Checks, ClockReading, ConnectFailure, OnMissingTables, OtherJobs, ReplicaIds, SourceFacts,
 };
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_replication::ids::{Incarnation, JobId, NodeId};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -73,7 +72,7 @@ pub(crate) async fn check_job_with(
         mut checks, readings, ..
     } = round;
     checks.add(Side::Cluster, me.name(), of_cluster);
-    let bad_reference = reference_fault(peer.jobs(), spec).map(Finding::from_fault);
+    let bad_reference = reference_fault(peer.jobs(), spec);
     checks.add(Side::Cluster, me.name(), bad_reference);
     checks.add(Side::Cluster, me.name(), cluster::check_clock_skew(&readings));
     checks
@@ -92,7 +91,7 @@ fn check_links_from_here(me: &PeerContext, spec: &JobSpec) -> Option<Checks> {
                 .reduce(Result::or)?
                 .err()?;
             let mut checks = Checks::default();
-            checks.add(side, me.name(), [Finding::from_fault(fault)]);
+            checks.add(side, me.name(), [fault]);
             Some(checks)
         })
 }
@@ -108,7 +107,7 @@ fn roster_for_logins(me: &PeerContext) -> Vec<Member> {
     roster
 }
 
-fn check_reachable(me: &PeerContext, spec: &JobSpec, task: Task, answers: &[ProbeResult]) -> Finding {
+fn check_reachable(me: &PeerContext, spec: &JobSpec, task: Task, answers: &[ProbeResult]) -> Diagnostic {
     let ranking = rank(spec, task, &me.roster().borrow());
     cluster::check_reachable(task, &address(spec.database(task)), &ranking, answers)
 }
@@ -184,10 +183,9 @@ async fn probe_peers(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Rea
 ///
 /// # Errors
 /// That peer does not respond, or cannot log in.
-pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Fault> {
+pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Diagnostic> {
     let answered = ask(me, peer, &CheckRequest::new(CheckPart::Reach, spec), REACH_TIMEOUT).await;
-    let answered =
-        answered.map_err(|reason| cluster::no_response("target", &name_of(&me.roster().borrow(), peer), &reason).fault())?;
+    let answered = answered.map_err(|reason| cluster::no_response("target", &name_of(&me.roster().borrow(), peer), &reason))?;
     answered.report.target_lost.map_or(Ok(()), |lost| Err(lost.fault))
 }
 
@@ -253,7 +251,7 @@ impl CheckRun<'_> {
             .map(|lost| &lost.fault)
             .find(|fault| matches!(fault.code, ErrorCode::SecretUseForbidden | ErrorCode::MaskKeyUnusable))
         {
-            self.checks.add(side, &name, [Finding::from_fault(forbidden.clone())]);
+            self.checks.add(side, &name, [forbidden.clone()]);
             return None;
         }
         let answered = match answered.and_then(require_connected) {

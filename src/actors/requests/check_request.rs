@@ -87,7 +87,7 @@ async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckRepor
     );
     let forbidden = |task| {
         credentials::permit(connector, spec, task).err().map(|error| ConnectFailure {
-            fault: error.fault(),
+            fault: error.diagnostic(),
             is_refused: true,
         })
     };

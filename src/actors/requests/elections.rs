@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use peer_cluster::election::{CandidateStep, ElectionQueue, PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
 use peer_cluster::membership::member::MemberState;
 use peer_cluster::ownership::FirstSync;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::NodeId;
 use peer_replication::wire::Json;
 use tokio::task::spawn_blocking;
@@ -55,7 +55,7 @@ impl Elections {
     ///
     /// # Errors
     /// No majority accepted the step in time. The step may still take effect.
-    pub async fn apply(&self, election: &str, step: &CandidateStep) -> Result<ElectionQueue, Fault> {
+    pub async fn apply(&self, election: &str, step: &CandidateStep) -> Result<ElectionQueue, Diagnostic> {
         let began = Instant::now();
         while began.elapsed() < VOTE_TIMEOUT {
             if let Some(queue) = self.propose(election, step).await {
@@ -65,7 +65,7 @@ impl Elections {
             sleep(began.elapsed().max(BACKOFF_MIN).mul_f64(jitter)).await;
         }
         let expected = "votes from a majority of the peers, or from all peers the first time that an election name is used";
-        Err(Fault::new(
+        Err(Diagnostic::new(
             ErrorCode::NoElectionQuorum,
             format!("election {election}"),
             "too few peers have voted",
@@ -75,13 +75,13 @@ impl Elections {
         ))
     }
 
-    pub async fn answer(&self, election: String, proposal: Proposal) -> Result<Response, Fault> {
+    pub async fn answer(&self, election: String, proposal: Proposal) -> Result<Response, Diagnostic> {
         self.round.fetch_max(proposal.ballot.0, Ordering::Relaxed);
         let store = Arc::clone(&self.store);
         let acceptor = spawn_blocking(move || election_store::vote(&store, &election, proposal))
             .await
             .expect("voting does not panic, and nobody cancels it")
-            .map_err(|error| error.fault())?;
+            .map_err(|error| error.diagnostic())?;
         Ok(Response::Voted {
             voter: self.me.node().clone(),
             acceptor: Json::new(acceptor),

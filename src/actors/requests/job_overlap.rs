@@ -11,10 +11,9 @@ use peer_cluster::check::{guard_context, other_job};
 use peer_cluster::job_table::{JobRecord, unknown_group};
 use peer_cluster::placement::{Candidates, database_peers};
 use peer_replication::check::circular::{self, OtherJob, Ring};
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::overlap::{self, JobTableInfo, OverlappingTable};
 use peer_replication::check::{CheckPart, CheckRequest};
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::ids::JobName;
 use peer_replication::job::document::has_reverse_job;
 use peer_replication::job::{JobSpec, Task, pair};
@@ -37,7 +36,7 @@ pub(crate) fn share_target(jobs: &JobTable, one: &JobSpec, other: &JobSpec) -> b
 }
 
 /// Returns the findings for `peer plan` about other jobs that write to the same tables as this job.
-pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<Finding> {
+pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[JobTableInfo]) -> Vec<Diagnostic> {
     let of_cluster = writers_of_cluster(peer.jobs(), spec, own).await;
     let visible = peer.caller().jobs();
     let mut findings = match writers_of_target(peer.me(), spec, own).await {
@@ -59,7 +58,7 @@ pub(crate) async fn overlap_findings(peer: &PeerHandle, spec: &JobSpec, own: &[J
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
     findings.extend(circular.into_iter().chain(duplicate_path));
-    findings.extend(reference_fault(peer.jobs(), spec).map(Finding::from_fault));
+    findings.extend(reference_fault(peer.jobs(), spec));
     findings
 }
 
@@ -88,7 +87,7 @@ pub(super) struct Topology {
     /// The replication rings that the job would complete.
     pub rings: Vec<Ring>,
     pub guarded: Vec<String>,
-    pub duplicate_path: Option<Finding>,
+    pub duplicate_path: Option<Diagnostic>,
 }
 
 /// Finds the replication rings and duplicate paths that the job would form with other jobs. Runs on a blocking thread, because it
@@ -136,7 +135,7 @@ pub(crate) async fn writers_of_target(
 
 /// Returns a fault if the job is inconsistent with the rest of the job table. The job is checked against its `reverse_job`,
 /// against any job whose `reverse_job` is this job, and against the database groups.
-pub(crate) fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
+pub(crate) fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Diagnostic> {
     let table = jobs.view();
     let mut groups = spec.groups();
     pair::validate(spec)

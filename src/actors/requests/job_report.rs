@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peer_cluster::job_table::TaskReport;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::stream::retention::BinlogReport;
 use ractor::ActorRef;
@@ -79,9 +79,9 @@ impl JobReports {
     }
 
     /// Answers another peer's request for a report.
-    pub async fn answer(&self, job: &JobName) -> Result<TaskReport, Fault> {
+    pub async fn answer(&self, job: &JobName) -> Result<TaskReport, Diagnostic> {
         self.local_report(job).await.ok_or_else(|| {
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::JobNotRunningHere,
                 format!("job {job}"),
                 "the job's sink is not running on this peer",

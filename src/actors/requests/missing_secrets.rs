@@ -7,19 +7,19 @@ use futures_util::future::join_all;
 use peer_cluster::access::Role;
 use peer_cluster::placement::PEERS_TO_ASK_MAX;
 use peer_replication::check::{CheckPart, CheckRequest};
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::job::database::{GROUP_PREFIX, Secret, address};
 use peer_replication::job::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check_request::{REACH_TIMEOUT, ask};
 
-pub(crate) async fn missing_secrets(peer: &PeerHandle, spec: &JobSpec) -> Faults {
+pub(crate) async fn missing_secrets(peer: &PeerHandle, spec: &JobSpec) -> Diagnostics {
     let faults = join_all([Task::Source, Task::Sink].map(|task| missing_for_task(peer, spec, task)));
-    Faults(faults.await.concat())
+    Diagnostics(faults.await.concat())
 }
 
-async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<Fault> {
+async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<Diagnostic> {
     let roster = peer.me().roster().borrow().clone();
     // A peer that is down counts too: its secret is not a typo, and the job can wait for it.
     let is_published = |name: &str| {
@@ -56,7 +56,7 @@ async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<
 }
 
 /// Returns `None` for the key of a mask that has no similar name. The check of the source refuses it, and says how to create one.
-fn refusal(spec: &JobSpec, task: Task, name: &str, similar: Option<&str>) -> Option<Fault> {
+fn refusal(spec: &JobSpec, task: Task, name: &str, similar: Option<&str>) -> Option<Diagnostic> {
     let database = spec.database(task);
     let is_login = matches!(&database.password, Secret::Named(login) if login == name);
     let (side, option, is_one_server) = match task {
@@ -80,7 +80,7 @@ fn refusal(spec: &JobSpec, task: Task, name: &str, similar: Option<&str>) -> Opt
         "an existing secret"
     };
     let object = format!("secret `{name}` for the {side}");
-    Some(Fault::new(
+    Some(Diagnostic::new(
         ErrorCode::SecretMissing,
         object,
         "no peer has this secret",

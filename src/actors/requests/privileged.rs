@@ -9,7 +9,7 @@ use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::name_of;
 use peer_replication::check::CheckPart;
 use peer_replication::cutover::ServerCommand;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::JobSpec;
 use tokio::time::timeout;
@@ -22,7 +22,7 @@ const TABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up a job in this peer's own job table. Requests only name a job, so the sender cannot choose which servers this peer
 /// connects to.
-pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<JobRecord>, JobSpec), Fault> {
+pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<JobRecord>, JobSpec), Diagnostic> {
     let mut table = peer.jobs().watch();
     let arrival = table.wait_for(|table| table.get(job).is_some_and(|record| record.is_alive()));
     drop(timeout(TABLE_TIMEOUT, arrival).await);
@@ -32,7 +32,7 @@ pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<J
         .get(job)
         .and_then(|record| Some((Arc::clone(record), record.job_spec()?)));
     known.ok_or_else(|| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::NoPeerForDatabase,
             format!("job {job}"),
             format!("peer {} does not know the job", peer.name()),
@@ -56,7 +56,7 @@ pub(crate) fn audit_subject(request: &Request) -> Option<(&'static str, JobName)
 }
 
 /// Writes another peer's request to the audit log. The entry names the key that signed the sender's certificate.
-pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job: JobName, refusal: Option<&Fault>) {
+pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job: JobName, refusal: Option<&Diagnostic>) {
     let key = peer
         .me()
         .endpoint()

@@ -11,7 +11,7 @@ use peer_cluster::placement::{Candidates, database_peers};
 use peer_mysql::source::ReplicaSet;
 use peer_mysql::{credentials, cutover};
 use peer_replication::cutover::{ServerCommand, ServerReply};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::secret::SecretUse;
@@ -63,7 +63,7 @@ impl<'a> RemoteServer<'a> {
     /// # Errors
     /// No peer can reach the server. If the peers failed in different ways, an error from the server itself is preferred over a
     /// connectivity error.
-    pub(crate) async fn inspect(&mut self) -> Result<ServerReply, Fault> {
+    pub(crate) async fn inspect(&mut self) -> Result<ServerReply, Diagnostic> {
         let claim = self.peer.record(&self.spec.name).and_then(|record| record.claim.clone());
         let claim = claim.unwrap_or_default();
         let running: Vec<NodeId> = claim.source.into_iter().chain([claim.owner]).collect();
@@ -100,7 +100,7 @@ impl<'a> RemoteServer<'a> {
     ///
     /// # Errors
     /// That peer does not respond, or cannot reach the server.
-    pub(crate) async fn inspect_through(&self, node: &NodeId) -> Result<ServerReply, Fault> {
+    pub(crate) async fn inspect_through(&self, node: &NodeId) -> Result<ServerReply, Diagnostic> {
         self.send(node, &ServerCommand::Inspect).await
     }
 
@@ -108,7 +108,7 @@ impl<'a> RemoteServer<'a> {
     ///
     /// # Errors
     /// The request failed. If the fault [`is_transient`], the request may nevertheless have been executed.
-    pub(crate) async fn ask(&mut self, order: &ServerCommand) -> Result<ServerReply, Fault> {
+    pub(crate) async fn ask(&mut self, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
         if !self.is_proxy_alive().await {
             self.inspect().await?;
         }
@@ -125,7 +125,7 @@ impl<'a> RemoteServer<'a> {
         me.is_self(node) || me.request(node, &Request::Ping, PING_TIMEOUT).await.is_some()
     }
 
-    async fn send(&self, node: &NodeId, order: &ServerCommand) -> Result<ServerReply, Fault> {
+    async fn send(&self, node: &NodeId, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
         let job = self.spec.name.clone();
         let server = self.server.clone();
         let response = if self.peer.me().is_self(node) {
@@ -152,9 +152,9 @@ impl<'a> RemoteServer<'a> {
         }
     }
 
-    fn no_response(&self, found: String) -> Fault {
+    fn no_response(&self, found: String) -> Diagnostic {
         let object = format!("database of the {} task of job {}", self.task.as_str(), self.spec.name);
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::NoPeerForDatabase,
             object,
             found,
@@ -165,7 +165,7 @@ impl<'a> RemoteServer<'a> {
 }
 
 /// Returns whether a fault is a connectivity problem, so that the request is worth retrying.
-pub(crate) fn is_transient(fault: &Fault) -> bool {
+pub(crate) fn is_transient(fault: &Diagnostic) -> bool {
     fault.code == ErrorCode::NoPeerForDatabase || fault.code.is_connection_failure()
 }
 
@@ -176,7 +176,7 @@ pub(crate) async fn answer(
     task: Task,
     server: Option<&(String, u16)>,
     order: &ServerCommand,
-) -> Result<ServerReply, Fault> {
+) -> Result<ServerReply, Diagnostic> {
     // Prefer the spec stored with the cut-over, because a cut-over continues even if its job is purged.
     let running = peer
         .record(job)
@@ -199,5 +199,5 @@ pub(crate) async fn answer(
         let server = ReplicaSet::new(connector, &servers).choose().await?;
         cutover::run_command(&server, spec.sink.meta_schema(), order).await
     };
-    carried_out.await.map_err(|error| error.fault())
+    carried_out.await.map_err(|error| error.diagnostic())
 }

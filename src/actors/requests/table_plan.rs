@@ -9,7 +9,7 @@ use peer_cluster::placement::{Candidates, database_peers};
 use peer_mysql::stages::prerequisites;
 use peer_replication::check::TablesPlan;
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::NodeId;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::wire::Json;
@@ -60,7 +60,7 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
 
 fn unknown(spec: &JobSpec, found: &str) -> TablesPlan {
     let source = &spec.source.endpoint;
-    TablesPlan::unknown(vec![Fault::new(
+    TablesPlan::unknown(vec![Diagnostic::new(
         ErrorCode::PlanTablesUnknown,
         format!("tables of source {}:{}", source.host, source.port),
         found,

@@ -10,7 +10,7 @@ use peer_cluster::job_table::{Claim, JobRecord};
 use peer_flow::sink::OwnershipStore;
 use peer_mysql::connector::Connector;
 use peer_mysql::error::Error;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobInstanceId};
 use peer_replication::job::SinkSpec;
 use peer_replication::ownership::{EvictedOwner, FenceRow};
@@ -29,7 +29,7 @@ const TARGET_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) enum TargetCommandError {
     /// The target returned an error, or is unreachable from this peer.
     #[error(transparent)]
-    Target(#[from] Fault),
+    Target(#[from] Diagnostic),
     /// The owner was fenced out on the target, but recording that in the job table failed.
     #[error(transparent)]
     Table(#[from] JobTableError),
@@ -116,16 +116,16 @@ pub(crate) async fn read_fence(
 ///
 /// # Errors
 /// The owner is still writing, or the target is unreachable from this peer or returns an error.
-pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Fault> {
+pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSpec) -> Result<(), Diagnostic> {
     let alive_for = async || {
         let fence = with_timeout(sink, TargetOwnership::new(peer.me().connector(), sink).inspect(&job)).await?;
-        Ok::<_, Fault>(fence.and_then(|row| row.owner_alive_for()))
+        Ok::<_, Diagnostic>(fence.and_then(|row| row.owner_alive_for()))
     };
     // An owner that was killed a moment ago still counts as alive.
     if let Some(left) = alive_for().await? {
         sleep(left + Duration::from_secs(1)).await;
         if alive_for().await?.is_some() {
-            return Err(Fault::new(
+            return Err(Diagnostic::new(
                 ErrorCode::ForeignProgress,
                 "target",
                 "another run is still writing to the target",
@@ -147,7 +147,7 @@ pub(crate) async fn adopt_and_purge(peer: &PeerHandle, job: JobId, sink: &SinkSp
 ///
 /// # Errors
 /// The target is unreachable from this peer or returns an error, or the progress belongs to another cluster or job instance.
-pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, Fault> {
+pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, Diagnostic> {
     let request = peer.me().acquire_request(record.job_id(), record.instance().clone());
     let forget = async {
         let target = TargetOwnership::new(peer.me().connector(), sink);
@@ -160,7 +160,7 @@ pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &S
     with_timeout(sink, forget).await
 }
 
-async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Diagnostic>>) -> Result<T, Diagnostic> {
     timeout(TARGET_TIMEOUT, order).await.unwrap_or_else(|_| {
         let endpoint = sink.endpoint();
         Err(Error::timed_out(
@@ -168,6 +168,6 @@ async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, 
             "run the command",
             TARGET_TIMEOUT,
         )
-        .fault())
+        .diagnostic())
     })
 }

@@ -10,7 +10,7 @@ use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ const OTHERS_MAX: usize = 5;
 ///
 /// # Errors
 /// Neither this peer nor any of the peers it asked can reach the target. The error is the one from this peer's own attempt.
-pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
+pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Diagnostic> {
     let own = match inspect_locally(me, record, spec).await {
         Ok(inspection) => return Ok(inspection),
         Err(fault) => fault,
@@ -52,7 +52,11 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
 }
 
 /// Like [`inspect_target`], but without asking other peers.
-pub(crate) async fn inspect_locally(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
+pub(crate) async fn inspect_locally(
+    me: &PeerContext,
+    record: &JobRecord,
+    spec: &JobSpec,
+) -> Result<TargetInspection, Diagnostic> {
     let job = record.job_id();
     let target = TargetOwnership::new(me.connector(), &spec.sink);
     match timeout(INSPECTION_TIMEOUT, target.inspect_progress(&job)).await {
@@ -62,8 +66,8 @@ pub(crate) async fn inspect_locally(me: &PeerContext, record: &JobRecord, spec: 
     }
 }
 
-fn fault(job: &str, found: impl Into<Redactable>) -> Fault {
-    Fault::new(
+fn fault(job: &str, found: impl Into<Redactable>) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::TargetUnreadable,
         format!("target of job {job}"),
         found,

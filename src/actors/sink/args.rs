@@ -115,7 +115,7 @@ impl SinkArgs {
     pub(super) fn request_that_skips(&self, error: &FlowError, progress: &Progress) -> Option<u64> {
         let spec = self.live.borrow();
         let request = progress.scope.as_ref()?.open_request(&spec.scope())?;
-        let is_skipped = backlog::is_skipped_after(error.code(), error.remedy().as_ref(), &spec, &progress.tables);
+        let is_skipped = backlog::is_skipped_after(error.code(), error.diagnostic().fix.remedy(), &spec, &progress.tables);
         is_skipped.then_some(request)
     }
 }

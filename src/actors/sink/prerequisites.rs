@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use peer_flow::error::{FlowError, refuse};
 use peer_flow::sink::{OwnershipStore, Sink};
-use peer_replication::check::finding::Severity;
-use peer_replication::diagnostic::{Disposition, ErrorCode, Faults};
+use peer_replication::diagnostic::{Disposition, ErrorCode, Severity};
 use peer_replication::job::{ErrorReport, JobSpec};
 use peer_replication::wire::Json;
 use tokio::time::timeout;
@@ -38,8 +37,8 @@ pub(crate) async fn check_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) ->
     };
     let reported = timeout(EXAMINE_TIMEOUT, ask(args, &peer)).await;
     match reported {
-        Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code.is_fixable_on_server() => {
-            Err(FlowError::reported(peer.id, report))
+        Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code().is_fixable_on_server() => {
+            Err(FlowError::reported(&peer.name, report))
         }
         // Any other problem surfaces when the sink subscribes to the source, and is retried there.
         other => {
@@ -56,7 +55,7 @@ async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
     let spec = args.spec.clone();
     let judged = tokio::task::spawn_blocking(move || rivals.refusal(&spec)).await;
     match judged.expect("comparing names does not panic, and nobody cancels it") {
-        Some(finding) => Err(FlowError::Refused(Faults(vec![finding.fault()]))),
+        Some(finding) => Err(FlowError::Refused(finding.into())),
         None => Ok(()),
     }
 }
@@ -78,7 +77,7 @@ pub(crate) async fn with_missing_privileges<S: Sink>(error: FlowError, target: &
         FlowError::FirstStart(error) => (*error, false),
         other => (other, true),
     };
-    if !matches!(&error, FlowError::Database(failure) if failure.code == ErrorCode::MissingPrivilege) {
+    if !matches!(&error, FlowError::Database(failure) if failure.diagnostic.code == ErrorCode::MissingPrivilege) {
         return error.classify(has_run);
     }
     let examined = S::precheck(target, spec).await;

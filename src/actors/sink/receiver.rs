@@ -14,7 +14,6 @@ use peer_flow::byte_channel::ByteSender;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ReceivedItem, SinkFeedback, SinkMeter, StallSource};
 use peer_flow::timer::aligned_ticker;
-use peer_replication::ids::NodeId;
 use peer_replication::job::JobSpec;
 use peer_replication::link::GrantWindow;
 use peer_replication::scope::JobScope;
@@ -53,7 +52,8 @@ const CREDIT_ROUND_TRIPS: u32 = 4;
 #[derive(Debug)]
 pub struct ReceiverArgs {
     /// The peer that runs the source task, for error reports.
-    pub peer: NodeId,
+    /// The name of the source task's peer.
+    pub peer: String,
     /// Receives frames from the source.
     pub frames: FrameReceiver,
     /// Sends frames to the source.
@@ -97,7 +97,7 @@ async fn sample_queue(items: &ByteSender<ReceivedItem>, meter: &SinkMeter) -> In
 }
 
 async fn receive(
-    peer: &NodeId,
+    peer: &str,
     frames: &mut FrameReceiver,
     items: &ByteSender<ReceivedItem>,
     meter: &SinkMeter,
@@ -137,7 +137,7 @@ async fn forward_batch(body: Bytes, items: &ByteSender<ReceivedItem>, meter: &Si
     Ok(())
 }
 
-fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Result<(), FlowError> {
+fn handle_message(peer: &str, message: SourceToSink, meter: &SinkMeter) -> Result<(), FlowError> {
     match message {
         SourceToSink::Accepted { .. } => Ok(()),
         SourceToSink::Heartbeat {
@@ -157,7 +157,7 @@ fn handle_message(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Re
         SourceToSink::Failed { report, disposition } => {
             let mut report = report.into_inner();
             report.class = disposition;
-            Err(FlowError::reported(peer.clone(), report))
+            Err(FlowError::reported(peer, report))
         }
     }
 }

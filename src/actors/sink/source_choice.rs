@@ -81,11 +81,11 @@ impl SourceChoice {
         let node = &peer.id;
         let is_new = self.chosen_at.is_some_and(|at| at.elapsed() < DEATH_AFTER_MAX);
         // A peer that reported an error has not crashed.
-        let has_answered = matches!(error, FlowError::Reported { .. });
+        let has_answered = matches!(error, FlowError::Reported(_));
         self.crashes.failed(peer, !has_served && is_new && !has_answered);
         // A source task that is blocked by another session's transaction may take a long time to report that. It served no data
         // during that time, so the backoff must not be reset.
-        let is_waiting = matches!(error, FlowError::Reported { report, .. } if report.code == ErrorCode::WaitingForTransaction);
+        let is_waiting = matches!(error, FlowError::Reported(report) if report.code() == ErrorCode::WaitingForTransaction);
         let is_good = !is_waiting && self.chosen_at.is_some_and(|at| at.elapsed() >= GOOD_AFTER);
         let pause_max = if error.disposition() == Disposition::Unavailable {
             PROBE_INTERVAL

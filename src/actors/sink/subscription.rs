@@ -84,7 +84,7 @@ pub(crate) async fn run<S: Sink>(
     let (items, arrived) = channel(usize::try_from(args.memory_bytes / 2).unwrap_or(usize::MAX), ITEMS_MAX);
     let (report, feedback) = SinkReporter::new(Arc::clone(meter));
     let receive = ReceiverArgs {
-        peer: peer.id.clone(),
+        peer: peer.name.clone(),
         frames,
         acks,
         items,

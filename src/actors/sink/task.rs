@@ -11,7 +11,7 @@ use peer_flow::byte_channel::ChannelClosed;
 use peer_flow::error::FlowError;
 use peer_flow::patterns::compile_patterns;
 use peer_flow::sink::{OwnershipStore, Sink, SinkMeter, task_label};
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
 use peer_replication::ids::{Epoch, Seq, SourceEpoch};
 use peer_replication::ownership::{LostFence, delay_after};
 use peer_replication::scope::RestartPermission;
@@ -165,7 +165,7 @@ async fn run_as_owner<S: Sink>(
             Disposition::Superseded => sink.close().await,
             disposition if disposition.is_transient() && matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.request.job, epoch = epoch.0, %error, "target failed, acquiring it again");
-                meter.set_stalled(None, error.message(), Some(error.code()));
+                meter.set_stalled(None, error.diagnostic());
                 sink.close().await;
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
@@ -175,8 +175,10 @@ async fn run_as_owner<S: Sink>(
             // The original error matters more than a subsequent failure to release the fence.
             _ => drop(sink.release().await),
         }
-        if matches!(error.code(), ErrorCode::UnknownSchema | ErrorCode::StatementRefused)
-            && let Some(applied) = meter.committed_position()
+        if matches!(
+            error.code(),
+            ErrorCode::UnknownSchema | ErrorCode::TargetTableMissing | ErrorCode::StatementRefused
+        ) && let Some(applied) = meter.committed_position()
             && matches!(S::ownership(target).inspect(&args.request.job).await, Ok(None))
         {
             // The statement failed because the meta schema is gone.
@@ -186,17 +188,17 @@ async fn run_as_owner<S: Sink>(
     }
 }
 
-fn lost_progress(applied: &str) -> Fault {
+fn lost_progress(applied: &str) -> Diagnostic {
     let last_known = match applied {
         "" => String::new(),
         applied => format!(" (its last known position is {applied})"),
     };
-    Fault::new(
+    Diagnostic::new(
         ErrorCode::ProgressLost,
         "target",
         format!("no saved position, although the job has committed transactions before{last_known}"),
         "the position that the job saved earlier (if the position was not deleted, the target is a different server)",
-        "if this is the wrong server, point the job at the right target and run `peer restart JOB`",
+        Action::from(Remedy::Resync).note("First make sure that this is the intended server."),
     )
 }
 
@@ -209,7 +211,7 @@ fn check_replay<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>) -> Resul
     let Some(keyless) = progress.tables.iter().find(|table| table.key.is_none()) else {
         return Ok(());
     };
-    let fault = Fault::new(
+    let fault = Diagnostic::new(
         ErrorCode::ProgressLost,
         "target",
         format!(
@@ -218,7 +220,7 @@ fn check_replay<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>) -> Resul
             keyless.name
         ),
         "a server that has replicated all of the job's commits, including those in the meta schema",
-        "point the job at the previous target and run `peer restart JOB`",
+        Action::from(Remedy::Resync).note("First make sure that this is the intended server."),
     );
     Err(fault.into())
 }
@@ -229,11 +231,7 @@ async fn back_off(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMete
     warn!(job = %args.request.job, deaths, hold = ?time, "job start delayed: several peers in a row exited right after starting it");
     let until = Instant::now() + time;
     while Instant::now() < until && !stop.is_cancelled() {
-        meter.set_stalled(
-            None,
-            backoff_message("sink task", deaths, until - Instant::now(), args).into(),
-            None,
-        );
+        meter.set_stalled(None, crash_backoff("sink task", deaths, until - Instant::now()));
         tokio::select! {
             () = stop.cancelled() => {}
             () = tokio::time::sleep(CHOICE_DELAY) => {}
@@ -241,14 +239,13 @@ async fn back_off(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMete
     }
 }
 
-/// Returns the message that explains a backoff after crashes to operators.
-fn backoff_message(task: &str, deaths: u32, left: Duration, args: &SinkArgs) -> String {
-    format!(
-        "start delayed for another {} s: the last {deaths} peers that started the {task} of this job exited right afterwards, \
-         and the same may happen to the next peer. Check their logs; `peer restart {}` starts the job immediately",
-        left.as_secs() + 1,
-        args.request.job.name
-    )
+fn crash_backoff(task: &str, deaths: u32, left: Duration) -> Diagnostic {
+    let sentence = format!(
+        "start delayed for another {} s: the last {deaths} peers that started the {task} of this job exited right afterwards",
+        left.as_secs() + 1
+    );
+    let fix = Action::manual("find the cause in the logs of those peers").then(Action::job_command("restart", &[]));
+    Diagnostic::stating(ErrorCode::TaskDied, task, sentence, fix)
 }
 
 /// Fails if the fence no longer has this task's epoch, which means that the connections were lost because a new owner killed
@@ -274,13 +271,14 @@ async fn follow_sources<S: Sink>(
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,
             Err(reason) => {
-                meter.set_stalled(None, reason.into(), None);
+                let fix = "start a peer that meets the job's constraints and can reach the source";
+                meter.set_stalled(None, Diagnostic::stating(ErrorCode::NoPeerForDatabase, "source", reason, fix));
                 idle_for(sink, meter, CHOICE_DELAY, stop).await?;
                 continue;
             }
         };
         if let Some((deaths, left)) = choice.crash_delay() {
-            meter.set_stalled(None, backoff_message("source task", deaths, left, args).into(), None);
+            meter.set_stalled(None, crash_backoff("source task", deaths, left));
             idle_for(sink, meter, CHOICE_DELAY, stop).await?;
             continue;
         }
@@ -324,7 +322,7 @@ async fn follow_sources<S: Sink>(
             return Err(error);
         }
         warn!(job = %args.request.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
-        meter.set_stalled(Some(peer.id.clone()), error.message(), Some(error.code()));
+        meter.set_stalled(Some(peer.id.clone()), error.diagnostic());
         choice.failed(&peer, &error, sink.progress().seq != before);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;
     }

@@ -147,7 +147,7 @@ impl TasksState {
             }
             SinkEvent::SourceFailed { node, error } => {
                 let report = error.report(self.me.now_rfc3339());
-                warn!(job = %job, peer = %node, error = %report.text, "source failed, will retry");
+                warn!(job = %job, peer = %node, error = %report.text(), "source failed, will retry");
                 return sink.record_error(report);
             }
         };
@@ -164,9 +164,11 @@ impl TasksState {
         let report = failure.map(|error| error.sink_report(self.me.name(), self.me.now_rfc3339()));
         match (&report, disposition) {
             (None, _) => info!(job = %job, "sink task ended"),
-            (Some(report), Some(Disposition::Superseded)) => info!(job = %job, reason = %report.text, "sink task lost the fence"),
-            (Some(report), Some(Disposition::Fatal)) => error!(job = %job, error = %report.text, "sink task failed"),
-            (Some(report), _) => warn!(job = %job, error = %report.text, "sink task ended, will retry"),
+            (Some(report), Some(Disposition::Superseded)) => {
+                info!(job = %job, reason = %report.text(), "sink task lost the fence")
+            }
+            (Some(report), Some(Disposition::Fatal)) => error!(job = %job, error = %report.text(), "sink task failed"),
+            (Some(report), _) => warn!(job = %job, error = %report.text(), "sink task ended, will retry"),
         }
         if let Some(report) = report.clone().filter(|_| disposition != Some(Disposition::Superseded)) {
             sink.record_error(report);

@@ -23,7 +23,7 @@ use peer_mysql::verify::export;
 use peer_mysql::{credentials, preflight};
 use peer_replication::check::overlap::{Certainty, JobTableInfo};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, SinkStatus, Task};
@@ -66,7 +66,7 @@ pub(crate) async fn ask(
     peer: &PeerHandle,
     record: &JobRecord,
     order: Option<VerifyRequest>,
-) -> Result<Option<VerifyReport>, Fault> {
+) -> Result<Option<VerifyReport>, Diagnostic> {
     let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
     if claim.is_none() && order.is_none() && finished_owner(peer, record).is_none_or(|_| record.holds.is_empty()) {
         // The job has no owner, but any peer can read the last report, because it is stored on the target.
@@ -98,7 +98,7 @@ pub(crate) async fn ask(
 ///
 /// # Errors
 /// The job has had no sink for `SINK_TIMEOUT`.
-pub(crate) async fn complete(peer: &PeerHandle, job: &JobName, request: VerifyRequest) -> Result<VerifyReport, Fault> {
+pub(crate) async fn complete(peer: &PeerHandle, job: &JobName, request: VerifyRequest) -> Result<VerifyReport, Diagnostic> {
     let mut order = Some(request.clone());
     let mut seen_at = Instant::now();
     loop {
@@ -118,7 +118,7 @@ pub(crate) async fn complete(peer: &PeerHandle, job: &JobName, request: VerifyRe
     }
 }
 
-pub(crate) async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Fault> {
+pub(crate) async fn answer(peer: &PeerHandle, job: &JobName, order: Option<VerifyRequest>) -> Result<Response, Diagnostic> {
     let record = peer.record(job).ok_or_else(|| not_running(job))?;
     let report = Json::new(handle_locally(peer, &record, order).await?);
     Ok(Response::Verified(report))
@@ -134,10 +134,10 @@ pub(crate) async fn digest_rows(
     server: &(String, u16),
     table: &TableSchema,
     rows: &RowsRequest,
-) -> Result<Response, Fault> {
+) -> Result<Response, Diagnostic> {
     Ok(match read_source(peer, spec, server, table, rows).await {
         Ok(answer) => Response::RowsDigested(Json::new(answer)),
-        Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
+        Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.diagnostic()),
         Err(error) => Response::Examined(Json::new(Some(FlowError::from(error).report(peer.now_rfc3339())))),
     })
 }
@@ -177,10 +177,10 @@ async fn read_source(
 }
 
 /// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
-async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Fault> {
+async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Diagnostic> {
     let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
     let answer = query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
-    let fault = |error: FlowError| Fault::new(error.code(), "source", error.message(), "", error.fix());
+    let fault = |error: FlowError| error.diagnostic();
     let mut tables = answer.map_err(fault)?.definitions;
     for table in &mut tables {
         assume_unknown_history(table, sink.skips_truncate() || sink.existing_table == ExistingTable::Merge);
@@ -192,10 +192,10 @@ async fn handle_locally(
     peer: &PeerHandle,
     record: &JobRecord,
     order: Option<VerifyRequest>,
-) -> Result<Option<VerifyReport>, Fault> {
+) -> Result<Option<VerifyReport>, Diagnostic> {
     let job = record.job_id();
     let spec = spec_of(record)?;
-    credentials::permit(peer.me().connector(), &spec, Task::Sink).map_err(|error| error.fault())?;
+    credentials::permit(peer.me().connector(), &spec, Task::Sink).map_err(|error| error.diagnostic())?;
     match order {
         Some(order) if order.fetch => {
             let report = latest_report(peer, &job, &spec).await?;
@@ -207,7 +207,7 @@ async fn handle_locally(
     }
 }
 
-async fn latest_report(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> Result<Option<VerifyReport>, Fault> {
+async fn latest_report(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> Result<Option<VerifyReport>, Diagnostic> {
     if let Some(report) = peer.verifications().latest(job) {
         return Ok(Some(report));
     }
@@ -215,7 +215,7 @@ async fn latest_report(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> Result
     Ok(read_report(&target, job).await?.map(interrupted))
 }
 
-async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Fault> {
+async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Diagnostic> {
     let _starting = peer.verifications().lock_start().await;
     let running = peer.verifications().running_comparison(&job);
     if let Some((report, stop)) = running {
@@ -231,7 +231,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     }
     let sink = spec.require_mysql("`peer verify`")?;
     let target = Ownership::new(peer.me().connector(), sink);
-    let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.fault())?;
+    let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.diagnostic())?;
     let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
     for row in copy.iter_mut().filter(|_| overlaps_copy) {
         (row.is_done, row.lacks_indexes) = (true, false);
@@ -250,15 +250,15 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
             job.name
         )
         .into();
-        return Err(Fault {
+        return Err(Diagnostic {
             found,
             fix,
             ..not_running(&job.name)
         });
     }
     if is_finished && order.repair == Repair::Apply {
-        let fix = "run `peer resync JOB`";
-        return Err(Fault::new(
+        let fix = Action::job_command("resync", &[]).for_job(&job.name);
+        return Err(Diagnostic::new(
             ErrorCode::VerifyUnavailable,
             format!("repair of job {}", job.name),
             "the job has finished its copy or has stopped, and no longer owns the target",
@@ -266,7 +266,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
             fix,
         ));
     }
-    credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.fault())?;
+    credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.diagnostic())?;
     let before = read_report(&target, &job).await?;
     let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
     let (sender, receiver) = watch::channel(report.clone());
@@ -374,7 +374,7 @@ async fn query_peer(
         Response::RowsDigested(answer) => Ok(answer.into_inner()),
         Response::Examined(report) => Err(report
             .into_inner()
-            .map_or_else(gone, |report| FlowError::reported(source.clone(), report))),
+            .map_or_else(gone, |report| FlowError::Reported(Box::new(report)))),
         Response::Refused(fault) => Err(fault.into_inner().into()),
         _ => Err(gone()),
     }
@@ -462,13 +462,13 @@ pub(super) async fn begin(
     copy: &[CopyRow],
     order: VerifyRequest,
     before: Option<VerifyReport>,
-) -> Result<(Vec<Arc<TableSchema>>, VerifyReport), Fault> {
+) -> Result<(Vec<Arc<TableSchema>>, VerifyReport), Diagnostic> {
     if let Some(unknown) = order
         .tables
         .iter()
         .find(|name| !tables.iter().any(|table| table.name == **name))
     {
-        return Err(Fault::new(
+        return Err(Diagnostic::new(
             ErrorCode::UnknownTable,
             format!("table {unknown}"),
             "the job does not replicate this table",
@@ -482,14 +482,14 @@ pub(super) async fn begin(
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
     let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
     let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
-    let shared = target.shared_tables(job).await.map_err(|error| error.fault())?;
+    let shared = target.shared_tables(job).await.map_err(|error| error.diagnostic())?;
     let of_target = preflight::writers(peer.me().connector(), spec, &own)
         .await
-        .map_err(|error| error.fault())?;
+        .map_err(|error| error.diagnostic())?;
     let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
     let scope = spec.scope();
     // A table whose resync has begun but not ended is left out of the comparison.
-    let begun = target.scope(job).await.map_err(|error| error.fault())?;
+    let begun = target.scope(job).await.map_err(|error| error.diagnostic())?;
     let resync_version = begun.map_or(0, |scope| scope.resync_version());
     let resumed = before.filter(|before| !before.is_done && before.order == order && order.export.is_none());
     let results = tables.iter().map(|table| {
@@ -648,8 +648,11 @@ async fn store_report(target: &Ownership, job: &JobId, report: &VerifyReport) ->
     kept.unwrap_or(false)
 }
 
-async fn read_report(target: &Ownership, job: &JobId) -> Result<Option<VerifyReport>, Fault> {
-    let text = target.report(job, ReportKind::Asked).await.map_err(|error| error.fault())?;
+async fn read_report(target: &Ownership, job: &JobId) -> Result<Option<VerifyReport>, Diagnostic> {
+    let text = target
+        .report(job, ReportKind::Asked)
+        .await
+        .map_err(|error| error.diagnostic())?;
     // A report that cannot be parsed, such as one from another program version, is treated as missing.
     Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
 }
@@ -728,10 +731,10 @@ async fn sink_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
     peer.reports().ask(job, peer.node()).await?.sink
 }
 
-pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Fault> {
+pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Diagnostic> {
     let text = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     serde_json::from_value(text).map_err(|error| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::VerifyUnavailable,
             format!("job {}", record.name),
             format!("a job definition that this version cannot read: {error}"),
@@ -741,8 +744,8 @@ pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Fault> {
     })
 }
 
-fn not_running(job: &JobName) -> Fault {
-    Fault::new(
+fn not_running(job: &JobName) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::VerifyUnavailable,
         format!("comparison of job {job}"),
         "the job is not streaming: it is paused, stopped or starting, or it has failed",
@@ -754,8 +757,8 @@ fn not_running(job: &JobName) -> Fault {
     )
 }
 
-fn already_running(job: &JobName) -> Fault {
-    Fault::new(
+fn already_running(job: &JobName) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::VerifyAlreadyRunning,
         format!("comparison of job {job}"),
         "another comparison of this job is running with different options",

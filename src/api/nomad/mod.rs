@@ -17,7 +17,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
 use peer_cluster::access::Role;
 use peer_cluster::job_table::{HoldKind, JobRecord};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use serde_json::{Value, json};
@@ -178,7 +178,7 @@ impl NomadCall {
                 "(Enforcing job modify index {expected}: the job's index is {})",
                 known.unwrap_or(0)
             );
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::JobVersionChanged,
                 what,
                 "",
@@ -299,7 +299,7 @@ impl NomadCall {
         let is_stopped = |record: &JobRecord| record.holds.values().any(|hold| hold.kind == HoldKind::Stop);
         if let Some(record) = records.iter().find(|record| !is_stopped(record)) {
             let fix = format!("stop it first: nomad job stop {}", record.name);
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::JobExists,
                 format!("job {}", record.name),
                 "the job is not stopped, so its saved position is still needed",

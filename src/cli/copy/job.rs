@@ -7,14 +7,14 @@ use peer_mysql::meta_schema::TARGET_NAME;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_replication::check::CheckLine;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
+use peer_replication::job::advice::{REPLACES_ROWS, Situation, advise};
 use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
 use crate::cli::copy::CopyCommand;
-use crate::cli::copy::advice::{START_OVER, copy_fault, reworded};
 use crate::cli::copy::scope::CopyScope;
 use crate::commands::Command;
 use crate::commands::arguments::JobText;
@@ -24,6 +24,10 @@ use crate::node::embedded::EmbeddedPeer;
 
 /// Ends the name of a job that does not use the binary log.
 pub(super) const UNLOGGED_SUFFIX: &str = "-unlogged";
+
+pub(super) fn start_over() -> Action {
+    Action::rerun(&["--restart", "--existing-table", "sync"]).note(REPLACES_ROWS)
+}
 
 /// An unfinished run that has copied some of the same tables. It may have had other options, or another name for the source.
 #[derive(Debug)]
@@ -95,10 +99,12 @@ impl JobChoice {
         let lacks_tables = self.earlier.as_ref().is_some_and(|earlier| earlier.lacks_tables);
         if lacks_tables && flags.existing_table.is_none() && self.earlier.as_ref().is_some_and(|earlier| earlier.has_tables) {
             let found = "some of its tables were dropped on the target, and others may be in use";
-            return Err(CommandError::failed(copy_fault(
+            return Err(CommandError::failed(Diagnostic::new(
+                ErrorCode::CopyFailed,
                 "an earlier run cannot be resumed",
                 found,
-                START_OVER,
+                "",
+                start_over(),
             )));
         }
         let mut notes = Vec::new();
@@ -130,11 +136,7 @@ impl JobChoice {
             Err(refusal) if !flags.follow => refusal,
             outcome => return outcome,
         };
-        let cause = refusal
-            .faults
-            .0
-            .first()
-            .map(|fault| format!(" ({}: {})", fault.object, reworded(&fault.found)));
+        let cause = refusal.faults.0.first().map(|fault| format!(" ({})", fault.finding()));
         let effect = match self.unlogged.sink.as_mysql() {
             Some(_) => "The comparison at the end shows whether the copy is exact.",
             None => "Otherwise, changes made during the copy may be missing, and this is not detected.",
@@ -159,16 +161,23 @@ impl JobChoice {
             sink.drop_triggers |= self.ignores_triggers;
         }
         let checks = peer.check(&checked, is_resumed).await;
-        checks.refusals().or(()).map_err(CommandError::invalid)?;
+        let situation = Situation::Copy {
+            has_mysql_target: spec.sink.as_mysql().is_some(),
+        };
+        checks
+            .refusals()
+            .map(|refusal| advise(refusal, situation))
+            .or(())
+            .map_err(CommandError::invalid)?;
         let mut warnings = checks.warnings();
         if let Some(unreached) = warnings
             .iter()
-            .find(|check| check.finding.id == ErrorCode::TargetReachability)
+            .find(|check| check.finding.code == ErrorCode::TargetReachability)
         {
-            return Err(CommandError::failed(Fault {
+            return Err(CommandError::failed(Diagnostic {
                 fix: "check the URL of the target".into(),
                 expected: String::new(),
-                ..unreached.finding.fault()
+                ..unreached.finding.clone()
             }));
         }
         let is_irrelevant = |code| match code {
@@ -179,11 +188,9 @@ impl JobChoice {
             ErrorCode::SourceTriggersAndEvents | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
             _ => false,
         };
-        warnings.retain(|check| !is_irrelevant(check.finding.id));
-        for finding in warnings.iter_mut().map(|check| &mut check.finding) {
-            finding.found = finding.found.map(reworded);
-            finding.expected = reworded(&finding.expected);
-            finding.fix = finding.fix.map(reworded);
+        warnings.retain(|check| !is_irrelevant(check.finding.code));
+        for check in &mut warnings {
+            check.finding = advise(check.finding.clone(), situation);
         }
         Ok(AcceptedJob {
             spec: spec.clone(),

@@ -4,7 +4,6 @@
 //! copies the other objects itself (`objects`). The job's progress is stored on the target, so a second run can resume without any
 //! local state.
 
-mod advice;
 mod job;
 mod objects;
 mod report;
@@ -25,7 +24,6 @@ use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::stable_hash::hash64;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::copy::advice::{failed, for_copy};
 use crate::cli::copy::job::{EarlierRun, JobChoice, UNLOGGED_SUFFIX};
 use crate::cli::copy::run::{CopyEnds, CopyRun};
 use crate::cli::copy::scope::{CopyScope, job_pattern};
@@ -50,7 +48,8 @@ Unix socket; ?socket=PATH selects another one. No cluster is needed.";
 
 /// Copy a schema or a server, without a cluster
 #[derive(Clone, Debug, Args)]
-#[command(after_help = HELP)]
+// A recommended action may repeat an option that the user has already given.
+#[command(after_help = HELP, args_override_self = true)]
 pub struct CopyCommand {
     /// mysql://USER@HOST[:PORT][/SCHEMA]; without a schema, all user schemas
     source: String,
@@ -112,7 +111,7 @@ impl CopyCommand {
         let outcome = runtime.block_on(Box::pin(self.copy(source, target, is_json)));
         // Do not wait for the tasks, because a write to standard output blocks for as long as the reader is stalled.
         runtime.shutdown_background();
-        outcome.map_err(for_copy)
+        outcome
     }
 
     fn check_flags(&self, source: &DatabaseUrl, target: &DatabaseUrl) -> Result<(), CommandError> {
@@ -188,7 +187,7 @@ impl CopyCommand {
                 }
             }
         }
-        session::prepare(&mut source_session).await.map_err(failed)?;
+        session::prepare(&mut source_session).await.map_err(CommandError::failed)?;
         let job = self.job(&source, &target);
         let schema = source.path.as_deref();
         let scope = CopyScope::read(
@@ -200,7 +199,7 @@ impl CopyCommand {
         )
         .await?;
         let earlier = match target_session {
-            Some(session) => EarlierRun::find(session, &scope).await.map_err(failed)?,
+            Some(session) => EarlierRun::find(session, &scope).await.map_err(CommandError::failed)?,
             None => None,
         };
         let identity = format!(
@@ -305,7 +304,9 @@ async fn connect_url(
         return Ok((password, None));
     }
     let (database, session) = login::log_in(connector, url, side).await?;
-    let credentials = database.credentials().map_err(|error| failed(error.into()))?;
+    let credentials = database
+        .credentials()
+        .map_err(|error| CommandError::failed(error.diagnostic()))?;
     password.text = credentials.password;
     password.trust = credentials.trust;
     password.trust.certificates.extend(database.tls_certificate.clone());

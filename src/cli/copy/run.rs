@@ -12,15 +12,15 @@ use peer_mysql::sink::tables::triggers::Trigger;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_mysql::source::session;
 use peer_replication::cutover::{ItemKind, ItemOutcome, UNLISTED};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
+use peer_replication::job::advice::{Situation, advise};
 use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cli::copy::CopyCommand;
-use crate::cli::copy::advice::{START_OVER, copy_fault, failed, for_copy, reworded};
-use crate::cli::copy::job::{AcceptedJob, JobChoice};
+use crate::cli::copy::job::{AcceptedJob, JobChoice, start_over};
 use crate::cli::copy::objects::ObjectCopier;
 use crate::cli::copy::report::{self, CopyResult};
 use crate::cli::copy::scope::CopyScope;
@@ -102,8 +102,8 @@ impl<'a> CopyRun<'a> {
         self.has_begun = true;
         let triggers = std::mem::take(&mut self.copied_triggers);
         if let Some(mut objects) = self.objects().await? {
-            objects.drop_triggers(&triggers).await.map_err(failed)?;
-            objects.create_schemas().await.map_err(failed)?;
+            objects.drop_triggers(&triggers).await.map_err(CommandError::failed)?;
+            objects.create_schemas().await.map_err(CommandError::failed)?;
             objects.close().await;
         }
         if let Some(job) = &job {
@@ -139,7 +139,7 @@ impl<'a> CopyRun<'a> {
     async fn accept(&mut self, mut choice: JobChoice) -> Result<AcceptedJob, CommandError> {
         let may_replace = choice.earlier.is_some() || self.flags.existing_table.is_some();
         if may_replace && let Some(mut objects) = self.objects().await? {
-            let triggers = objects.copied_triggers().await.map_err(failed)?;
+            let triggers = objects.copied_triggers().await.map_err(CommandError::failed)?;
             objects.close().await;
             choice.ignores_triggers = !triggers.is_empty();
             self.copied_triggers = triggers;
@@ -151,7 +151,7 @@ impl<'a> CopyRun<'a> {
             refusal.faults.0.extend(missing.map(|missing| missing.fault.clone()));
             refusal
         })?;
-        job.warnings.retain(|check| !is_covered(check.finding.id));
+        job.warnings.retain(|check| !is_covered(check.finding.code));
         self.result.uses_binlog = !job.spec.source.endpoint.ignores_binlog;
         check::lines(&job.warnings, WIDTH_DEFAULT)
             .lines()
@@ -226,7 +226,7 @@ impl<'a> CopyRun<'a> {
         for item in self.scope.inventory.pending(ItemKind::Table) {
             let outcome = match results.get(format!("{}.{}", item.schema, item.name).as_str()) {
                 Some(result) if Verdict::of_table(result, &report.order) == Verdict::Equal => Ok(String::new()),
-                Some(result) => Err(reworded(&describe_result(result, &report.order))),
+                Some(result) => Err(describe_result(result, &report.order)),
                 None => Err("it was not compared".to_owned()),
             };
             self.scope.inventory.record(&item, outcome);
@@ -241,15 +241,15 @@ impl<'a> CopyRun<'a> {
                 .lines()
                 .skip(1)
                 .dedup()
-                .for_each(|line| self.progress.println(&reworded(line)));
+                .for_each(|line| self.progress.println(line));
         }
         self.result.comparison = Some(report);
     }
 
     /// Catches up with the source, and returns whether it has changed a table of the copy since this run began.
     async fn has_replicated_writes(&mut self, spec: &JobSpec) -> Result<bool, CommandError> {
-        let mut source = session::connect(&self.ends.source).await.map_err(failed)?;
-        let executed = executed_in_every_form(&mut source).await.map_err(failed)?;
+        let mut source = session::connect(&self.ends.source).await.map_err(CommandError::failed)?;
+        let executed = executed_in_every_form(&mut source).await.map_err(CommandError::failed)?;
         source.close().await;
         if executed == self.scope.executed {
             return Ok(false);
@@ -263,8 +263,8 @@ impl<'a> CopyRun<'a> {
     }
 
     async fn is_source_written(&mut self, spec: Option<&JobSpec>) -> Result<bool, CommandError> {
-        let mut source = session::connect(&self.ends.source).await.map_err(failed)?;
-        let has_changed = self.scope.has_changed(&mut source).await.map_err(failed)?;
+        let mut source = session::connect(&self.ends.source).await.map_err(CommandError::failed)?;
+        let has_changed = self.scope.has_changed(&mut source).await.map_err(CommandError::failed)?;
         source.close().await;
         match spec.filter(|_| self.result.uses_binlog && !has_changed) {
             Some(spec) => self.has_replicated_writes(spec).await,
@@ -283,8 +283,11 @@ impl<'a> CopyRun<'a> {
             } else {
                 &[Function, Procedure, View, Event]
             };
-            objects.copy_accounts_and_programs(kinds).await.map_err(failed)?;
-            let only_on_target = objects.only_on_target().await.map_err(failed)?;
+            objects
+                .copy_accounts_and_programs(kinds)
+                .await
+                .map_err(CommandError::failed)?;
+            let only_on_target = objects.only_on_target().await.map_err(CommandError::failed)?;
             objects.close().await;
             self.result.only_on_target = only_on_target;
         }
@@ -337,11 +340,17 @@ impl<'a> CopyRun<'a> {
             .with_outcome(ItemOutcome::Pending)
             .any(|item| [Counter, Sequence, Trigger].contains(&item.name.kind));
         if is_due && let Some(mut objects) = self.objects().await? {
-            objects.copy_counters().await.map_err(failed)?;
-            objects.copy_triggers().await.map_err(failed)?;
+            objects.copy_counters().await.map_err(CommandError::failed)?;
+            objects.copy_triggers().await.map_err(CommandError::failed)?;
             objects.close().await;
         }
         Ok(())
+    }
+
+    fn situation(&self) -> Situation<'static> {
+        Situation::Copy {
+            has_mysql_target: self.ends.kind == UrlKind::Mysql,
+        }
     }
 
     fn has_failed(&self, kind: ItemKind) -> bool {
@@ -351,19 +360,23 @@ impl<'a> CopyRun<'a> {
 
     /// Returns why the copy is incomplete, and what to do.
     fn failure(&self) -> CommandError {
-        let rerun_differs = format!("run the command again; {START_OVER}");
         let (found, fix) = if self.result.is_source_written {
             let next = if self.result.uses_binlog {
-                "run the same command again; it applies the remaining changes"
+                Action::rerun(&[])
             } else {
-                "run the command with --restart --existing-table sync"
+                start_over()
             };
             (
                 "the source is still being written, so the target lacks its latest changes".to_owned(),
-                format!("stop the writes on the source, and {next}"),
+                Action::manual("stop the writes on the source").then(next),
             )
         } else if self.has_failed(ItemKind::Table) {
-            let fix = format!("correct the differences above and {rerun_differs}");
+            let fix = match self.flags.existing_table.as_deref() {
+                // These keep the target's definitions, which may be what differs.
+                Some("sync" | "truncate") => Action::rerun(&["--restart", "--existing-table", "drop"])
+                    .note("This drops the target's tables, and copies them again."),
+                _ => start_over(),
+            };
             (
                 "the comparison could not confirm that the tables are identical".to_owned(),
                 fix,
@@ -377,10 +390,18 @@ impl<'a> CopyRun<'a> {
             };
             (
                 format!("{} could not be verified", plural(failed.len() as u64, "item")),
-                format!("correct the causes above and run the same command again, or {alternative}"),
+                Action::manual("correct the causes above")
+                    .then(Action::rerun(&[]))
+                    .note(format!("If you cannot, {alternative}.")),
             )
         };
-        let mut error = CommandError::failed(copy_fault("the copy is incomplete", &found, &fix));
+        let mut error = CommandError::failed(Diagnostic::new(
+            ErrorCode::CopyFailed,
+            "the copy is incomplete",
+            found,
+            "",
+            fix,
+        ));
         if let Some(missing) = &self.scope.missing_privileges {
             error.faults.push(missing.fault.clone());
         }
@@ -389,6 +410,7 @@ impl<'a> CopyRun<'a> {
 
     /// Finishes the output and tells the user how to continue. `outcome` is `None` if a signal interrupted the copy.
     pub(super) fn end(self, outcome: Option<Result<(), CommandError>>) -> Result<u8, CommandError> {
+        let situation = self.situation();
         self.progress.finish();
         let next = match self.ends.kind {
             _ if !self.has_begun => "Nothing was changed.",
@@ -400,14 +422,12 @@ impl<'a> CopyRun<'a> {
         };
         match outcome {
             Some(Ok(())) => Ok(0),
-            Some(Err(error)) => {
-                let mut error = for_copy(error);
-                if self.has_begun && error.faults.0.iter().all(|fault| fault.code != ErrorCode::CopyFailed) {
-                    let fix = match self.ends.kind {
-                        UrlKind::Mysql => &format!("correct the cause, then run the same command to continue; {START_OVER}"),
-                        UrlKind::Kafka | UrlKind::Stdout => next,
-                    };
-                    error.faults.push(copy_fault("the copy is incomplete", "", fix));
+            Some(Err(mut error)) => {
+                if self.has_begun {
+                    error.faults = error.faults.map(|fault| match fault.code {
+                        ErrorCode::CopyFailed => fault,
+                        _ => advise(fault, situation).with_detail("the copy is incomplete"),
+                    });
                 }
                 Err(error)
             }
@@ -422,7 +442,7 @@ impl<'a> CopyRun<'a> {
     async fn objects(&mut self) -> Result<Option<ObjectCopier<'_>>, CommandError> {
         let Some(target) = &self.ends.target else { return Ok(None) };
         let connecting = ObjectCopier::connect(&self.ends.source, target, &mut self.scope, self.flags.allow_stronger_definers);
-        connecting.await.map(Some).map_err(failed)
+        connecting.await.map(Some).map_err(CommandError::failed)
     }
 
     /// Shows the job's progress until `event` returns its value, or until `is_reached` returns true.
@@ -455,9 +475,10 @@ impl<'a> CopyRun<'a> {
             if let Some(error) = status
                 .errors
                 .first()
-                .filter(|error| is_running && reported.replace(error.code) != Some(error.code))
+                .filter(|error| is_running && reported.replace(error.code()) != Some(error.code()))
             {
-                self.print_message(&format!("Retrying after {} {}", error.code, reworded(&error.text)));
+                let error = advise(error.diagnostics.primary().clone(), self.situation());
+                self.print_message(&format!("Retrying after {} {}", error.code, error.one_line()));
             }
             match self
                 .peer

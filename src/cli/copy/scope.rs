@@ -9,13 +9,12 @@ use peer_mysql::objects::{AccountScript, CopyNeeds, MissingPrivileges, SourceAcc
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_replication::cutover::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::scope::selection::needs_exact_name;
 use peer_replication::stream::TransactionSet;
 use peer_schema::sql::name::TableName;
 
 use crate::cli::copy::CopyCommand;
-use crate::cli::copy::advice::failed;
 use crate::cli::init::TableChoice;
 use crate::commands::error::CommandError;
 
@@ -53,8 +52,8 @@ impl CopyScope {
         mut target: Option<&mut Session>,
     ) -> Result<Self, CommandError> {
         let filter = flags.filter(schema);
-        let grants = Grants::read(source).await.map_err(failed)?;
-        let executed = executed_in_every_form(source).await.map_err(failed)?;
+        let grants = Grants::read(source).await.map_err(CommandError::failed)?;
+        let executed = executed_in_every_form(source).await.map_err(CommandError::failed)?;
         let all_schemas = list_schemas(source, &grants, schema).await?;
         let mut items: Vec<_> = all_schemas
             .iter()
@@ -64,7 +63,7 @@ impl CopyScope {
             .iter()
             .filter(|(item, _)| item.schema != UNLISTED && filter.selects(item, None));
         let schemas: Vec<String> = selected.map(|(item, _)| item.schema.clone()).collect();
-        let listing = Listing::read(source, &grants, &schemas).await.map_err(failed)?;
+        let listing = Listing::read(source, &grants, &schemas).await.map_err(CommandError::failed)?;
         items.extend(listing.items());
         let mut all_accounts = None;
         match target.as_deref_mut() {
@@ -72,13 +71,15 @@ impl CopyScope {
             Some(_) if flags.users && !grants.has("SELECT", "mysql") => {
                 items.push((ItemName::new(ItemKind::Account, "", UNLISTED), None))
             }
-            Some(target) if flags.users => all_accounts = Some(SourceAccounts::read(source, target).await.map_err(failed)?),
+            Some(target) if flags.users => {
+                all_accounts = Some(SourceAccounts::read(source, target).await.map_err(CommandError::failed)?)
+            }
             Some(_) => {}
         }
         let accounts = all_accounts.iter().flat_map(SourceAccounts::scripts);
         items.extend(accounts.map(|account| (account.item(), None)));
         let inventory = Inventory::new(items, &filter);
-        let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(failed)?;
+        let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(CommandError::failed)?;
         let mut scope = Self {
             inventory,
             schemas,
@@ -96,11 +97,11 @@ impl CopyScope {
         scope.missing_privileges = scope
             .find_missing_privileges(flags, source, &grants, target.as_deref_mut())
             .await
-            .map_err(failed)?;
+            .map_err(CommandError::failed)?;
         scope.check()?;
         scope.record_known_failures(target.as_ref().is_some_and(|target| target.flavor().server().is_mariadb()));
         if let Some(target) = target {
-            scope.check_accounts(source, target).await.map_err(failed)?;
+            scope.check_accounts(source, target).await.map_err(CommandError::failed)?;
         }
         Ok(scope)
     }
@@ -132,7 +133,7 @@ impl CopyScope {
         let unreadable = unreadable.map(|item| format!("`{}`", item.schema)).join(", ");
         if let Some(missing) = self.missing_privileges.clone().filter(|_| !unreadable.is_empty()) {
             let found = format!("the source's account lacks SELECT on the whole schema {unreadable}").into();
-            return Err(CommandError::failed(Fault { found, ..missing.fault }));
+            return Err(CommandError::failed(Diagnostic { found, ..missing.fault }));
         }
         let (object, found, fix) = match self.filter.unmatched(&self.inventory).first() {
             Some(pattern) => (
@@ -148,7 +149,7 @@ impl CopyScope {
             ),
             None => return Ok(()),
         };
-        let fault = Fault::new(ErrorCode::NoTableSelected, object, found, "", fix);
+        let fault = Diagnostic::new(ErrorCode::NoTableSelected, object, found, "", fix);
         Err(CommandError::failed(fault))
     }
 
@@ -275,7 +276,7 @@ impl CopyScope {
 
 /// Returns the schemas in scope. For a whole server, they include `UNLISTED` if the account may not see all of them.
 async fn list_schemas(source: &mut Session, grants: &Grants, schema: Option<&str>) -> Result<Vec<String>, CommandError> {
-    let mut visible = listing::user_schemas(source).await.map_err(failed)?;
+    let mut visible = listing::user_schemas(source).await.map_err(CommandError::failed)?;
     let Some(schema) = schema else {
         if !grants.has_global("SHOW DATABASES") && !grants.has_global("SELECT") {
             visible.push(UNLISTED.to_owned());
@@ -283,7 +284,7 @@ async fn list_schemas(source: &mut Session, grants: &Grants, schema: Option<&str
         return Ok(visible);
     };
     if grants.has("SELECT", schema) && !visible.iter().any(|name| name == schema) {
-        return Err(CommandError::failed(Fault::new(
+        return Err(CommandError::failed(Diagnostic::new(
             ErrorCode::NoTableSelected,
             format!("schema `{schema}` of the source"),
             "the schema does not exist, or belongs to the server itself",

@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -102,9 +102,9 @@ fn stop_comparison(client: &Client, verify: &Verify) {
     }
 }
 
-fn incomplete(path: &Path, reason: Redactable) -> Fault {
+fn incomplete(path: &Path, reason: Redactable) -> Diagnostic {
     let object = format!("export to `{}`", path.display());
-    Fault::new(
+    Diagnostic::new(
         ErrorCode::VerifyWaitAborted,
         object,
         reason,

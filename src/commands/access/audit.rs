@@ -58,7 +58,7 @@ impl PeerCommand for Audit {
             .newest((self.limit.min(LIMIT_MAX), usize::MAX), is_wanted)
             .await;
         Ok(AuditView {
-            entries: entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?,
+            entries: entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.diagnostic()))?,
             silent: reached.silent,
         })
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_cluster::membership::member::Member;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::NodeId;
 use peer_replication::text::Label;
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ impl PeerCommand for RevokePeer {
             names.clear();
         }
         let mut reached = access.confirm_revoked(&names).await;
-        stored.map_err(|error| CommandError::failed(error.fault()))?;
+        stored.map_err(|error| CommandError::failed(error.diagnostic()))?;
         if !self.undo && !after.has_name(&self.peer) {
             return Err(CommandError::local(
                 "revocation",
@@ -120,7 +120,7 @@ impl RevokePeer {
     fn check(&self, roster: &[Member], is_revoked: bool) -> Result<(), CommandError> {
         let name = &self.peer;
         let refusal = |found: &str, expected: &str, fix: &str| {
-            CommandError::invalid(Fault::new(
+            CommandError::invalid(Diagnostic::new(
                 ErrorCode::RevocationRefused,
                 format!("peer `{name}`"),
                 found,

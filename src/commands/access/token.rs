@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use peer_cluster::access::{NewToken, Role, TokenError, TokenRecord};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::text::{JobPattern, Label, format_time, parse_time};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -191,7 +191,7 @@ impl PeerCommand for TokenCommand {
 
 fn refused(name: &Label, error: TokenChangeError) -> CommandError {
     let (found, expected, fix) = match &error {
-        TokenChangeError::Store(error) => return CommandError::new(CommandErrorKind::NotReady, error.fault()),
+        TokenChangeError::Store(error) => return CommandError::new(CommandErrorKind::NotReady, error.diagnostic()),
         TokenChangeError::Refused(TokenError::Exists) => (
             "a token with this name already exists",
             "an unused name",
@@ -211,7 +211,7 @@ fn refused(name: &Label, error: TokenChangeError) -> CommandError {
     };
     CommandError::new(
         kind,
-        Fault::new(ErrorCode::TokenChangeRefused, format!("token `{name}`"), found, expected, fix),
+        Diagnostic::new(ErrorCode::TokenChangeRefused, format!("token `{name}`"), found, expected, fix),
     )
 }
 

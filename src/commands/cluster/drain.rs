@@ -6,7 +6,7 @@ use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, effective};
 use peer_cluster::membership::member::Member;
 use peer_cluster::placement::ranking::rank;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::NodeId;
 use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
@@ -147,7 +147,7 @@ impl PeerCommand for LeaveCluster {
     }
 }
 
-fn no_response(fault: Fault) -> CommandError {
+fn no_response(fault: Diagnostic) -> CommandError {
     CommandError::new(CommandErrorKind::NotReady, fault)
 }
 

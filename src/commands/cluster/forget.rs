@@ -8,7 +8,7 @@ use peer_cluster::access::Role;
 use peer_cluster::alert::{AlertRule, AlertSubject, IncidentDismissal};
 use peer_cluster::job_table::Register;
 use peer_cluster::membership::member::Member;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ impl PeerCommand for ForgetPeer {
         let view = peer.view();
         let named: Vec<&Member> = view.roster.iter().filter(|member| member.has_name_or_id(name)).collect();
         if named.iter().any(|member| member.is_live()) {
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::PeerStillAlive,
                 format!("peer `{name}`"),
                 "the peer is alive",

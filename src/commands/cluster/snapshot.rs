@@ -220,7 +220,7 @@ impl RestoreSnapshot {
         let saved = snapshot.revocations().clone();
         let via = peer.caller().via().clone();
         let stored = revocations.change(move |list| list.merge(saved, &via)).await;
-        stored.map_err(|error| CommandError::failed(error.fault()))?;
+        stored.map_err(|error| CommandError::failed(error.diagnostic()))?;
         let tokens = self.restore_tokens(peer, &snapshot).await?;
         peer.access().exchange_with_all().await;
         let mut records = BTreeMap::new();

@@ -25,7 +25,7 @@ fn status_jobs_and_alerts_agree() {
         (
             json!({"no_sink": true, "owner": "dead"}),
             "unplaced",
-            "waiting for an eligible peer",
+            "is not running",
             vec![Unplaced],
         ),
         (json!({"holds": ["pause"]}), "paused", "by an operator", vec![Paused]),
@@ -42,7 +42,7 @@ fn status_jobs_and_alerts_agree() {
             vec![Held],
         ),
         (json!({"holds": ["failed"]}), "failed", "has failed", vec![Failed]),
-        (json!({"holds": ["conflict", "stop"]}), "stopped", "stays stopped", vec![]),
+        (json!({"holds": ["conflict", "stop"]}), "stopped", "has been stopped", vec![]),
     ] {
         let scene = Fixture::new(&facts);
         let job = scene.job();

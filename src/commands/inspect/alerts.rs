@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use peer_cluster::access::Role;
 use peer_cluster::alert::{AlertRule, AlertSettingChange, AlertSettings, AlertSubject, Incident};
 use peer_cluster::job_table::Register;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::Incarnation;
 use peer_replication::text::wall_time::rfc3339;
 use peer_replication::text::{LABEL_FORM, TIME_FORM, is_label, parse_time_ms};
@@ -261,7 +261,7 @@ async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSett
 async fn open_test(peer: &PeerHandle) -> Result<(), CommandError> {
     let cluster = health::query_all(peer).await;
     if !cluster.peers().values().any(|health| health.has_receivers) {
-        return Err(CommandError::invalid(Fault::new(
+        return Err(CommandError::invalid(Diagnostic::new(
             ErrorCode::NoAlertReceiver,
             "no test alert was sent, because no reachable peer has a receiver",
             "",

@@ -22,7 +22,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::no_such_job;
-use crate::commands::text::{non_empty, or_unknown, table, with_peer_names};
+use crate::commands::text::{non_empty, or_unknown, table};
 use crate::commands::{PeerCommand, ResponseText};
 
 /// Show a job's events and what each version changed
@@ -49,7 +49,7 @@ impl PeerCommand for History {
         let view = peer.view();
         let asked = view.reporters(&view.summary(&record));
         let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner))).await;
-        let report = with_peer_names(TaskReport::merged(reports.into_iter().flatten()), &view.roster);
+        let report = TaskReport::merged(reports.into_iter().flatten());
         Ok(JobHistoryView {
             errors: report.errors.into_iter().rev().collect(),
             ..JobHistoryView::new(&record)
@@ -158,7 +158,7 @@ impl ResponseText for JobHistoryView {
                 1 => String::new(),
                 times => format!(" ({times} times since {})", error.since()),
             };
-            let _ = writeln!(text, "error at {}{times}: {} {}", error.at, error.code, error.text);
+            let _ = writeln!(text, "error at {}{times}: {} {}", error.at, error.code(), error.text());
         }
         text
     }

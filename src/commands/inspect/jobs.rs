@@ -8,8 +8,8 @@ use peer_cluster::health::evaluation::{ComparisonState, JobHealth};
 use peer_cluster::health::{Desired, JobPhase, JobSummary};
 use peer_cluster::job_table::VerifyBrief;
 use peer_cluster::job_table::merge::EffectiveState;
-use peer_cluster::membership::member::with_names;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -97,9 +97,7 @@ impl JobLine {
             sink: OwnerView { peer: seen.sink_peer() },
             lag_ms: seen.lag_ms(now_ms),
             rows_per_s: brief.map(|brief| brief.rows_per_s as f64),
-            error: held
-                .or_else(|| brief.and_then(|brief| brief.error.clone()))
-                .map(|error| error.map(|text| with_names(seen.roster, text))),
+            error: held.or_else(|| brief.and_then(|brief| brief.error.clone())),
             verify: brief.and_then(|brief| brief.verify.clone()),
             health,
         }
@@ -109,7 +107,8 @@ impl JobLine {
 /// Why the job paused itself or failed.
 fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
     let error = seen.fatal_error()?;
-    Some(error.brief().map(|text| format!("{} {text}", error.code)))
+    let code = error.code();
+    Some(redactable!("{code} {}", error.diagnostics.primary().sentence()))
 }
 
 impl ResponseText for JobsView {

@@ -8,12 +8,13 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use itertools::Itertools;
 use peer_cluster::access::{AuditEntry, Role};
 use peer_cluster::alert::{AlertPolicy, Incident};
 use peer_cluster::cutover::Cutover;
 use peer_cluster::health::evaluation::{Attention, HealthContext, JobSituation};
 use peer_cluster::health::{JobStages, JobSummary};
-use peer_cluster::membership::member::{find, with_names};
+use peer_cluster::membership::member::find;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::ErrorReport;
@@ -29,8 +30,10 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::members::{MemberStatus, Members, MembersView};
 use crate::commands::inspect::series::{LagsView, SeriesView};
+use crate::commands::inspect::status::problem::Problem;
 use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
-use crate::commands::text::wrapped;
+use crate::commands::inspect::status_text::write_headline;
+use crate::commands::text::write_wrapped;
 use crate::commands::{PeerCommand, ResponseText};
 
 /// Maximum number of jobs whose owners are asked for details: as many as fit on a screen.
@@ -172,7 +175,7 @@ async fn last_changes(peer: &PeerHandle) -> Result<Vec<AuditEntry>, CommandError
     let caller = peer.caller().clone();
     let is_wanted = move |entry: &AuditEntry| entry.is_user_change() && entry.is_visible_to(&caller);
     let entries = peer.access().audit.newest((CHANGES_MAX, CHANGES_DEPTH), is_wanted).await;
-    let entries = entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?;
+    let entries = entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.diagnostic()))?;
     Ok(entries.into_iter().rev().collect())
 }
 
@@ -210,10 +213,7 @@ struct JobOverview {
 impl JobOverview {
     fn new(seen: &JobSummary<'_>, context: &HealthContext, peer: &PeerHandle) -> Self {
         let record = seen.record;
-        let cause = FailureView::new(record).map(|FailureView { mut error, .. }| {
-            error.edit_text(|text| with_names(seen.roster, text));
-            error
-        });
+        let cause = FailureView::new(seen).map(|failure| failure.error);
         let site = |id: &NodeId| find(seen.roster, id).map(|member| member.datacenter.clone());
         let manual = record
             .holds
@@ -256,6 +256,8 @@ impl JobOverview {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct JobDetail {
     headline: Redactable,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<Problem>,
     reason: Option<Redactable>,
     /// Only the most recent error.
     errors: Vec<ErrorReport>,
@@ -271,6 +273,7 @@ impl From<StatusView> for JobDetail {
     fn from(status: StatusView) -> Self {
         Self {
             headline: status.headline,
+            problem: status.problem,
             reason: status.reason,
             errors: status.errors.into_iter().take(1).collect(),
             sink: status.sink,
@@ -284,6 +287,49 @@ impl From<StatusView> for JobDetail {
     }
 }
 
+/// A job's name and its details.
+type NamedDetail<'a> = (&'a str, &'a JobDetail);
+
+/// Groups the jobs that have the same error with the same server, and otherwise keeps their order.
+fn by_cause<'a>(jobs: impl Iterator<Item = NamedDetail<'a>>) -> Vec<Vec<NamedDetail<'a>>> {
+    let cause = |(_, detail): NamedDetail<'a>| {
+        let problem = detail.problem.as_ref()?;
+        problem.code.zip(problem.server.as_ref())
+    };
+    let mut groups: Vec<Vec<NamedDetail<'a>>> = Vec::new();
+    for job in jobs {
+        match groups
+            .iter_mut()
+            .find(|group| cause(job).is_some() && cause(job) == cause(group[0]))
+        {
+            Some(group) => group.push(job),
+            None => groups.push(vec![job]),
+        }
+    }
+    groups
+}
+
+fn write_group(text: &mut String, group: &[NamedDetail<'_>], width: u16) {
+    let (_, first) = group[0];
+    let Some(shared) = first.problem.as_ref().filter(|_| group.len() > 1) else {
+        return write_headline(text, &first.headline, first.problem.as_ref(), width);
+    };
+    let server = shared.server.as_deref().unwrap_or_default();
+    write_headline(
+        text,
+        &format!("{} jobs have the same problem with {server}: {}.", group.len(), shared.cause),
+        None,
+        width,
+    );
+    write_wrapped(text, "jobs", &group.iter().map(|(name, _)| name).join(", "), width);
+    shared.write_detail(text, width);
+    // An action that names its job is needed for each of them.
+    let problems = group.iter().filter_map(|(_, detail)| detail.problem.as_ref());
+    for problem in problems.dedup_by(|one, other| one.fix.also_does(&other.fix)) {
+        problem.write_fix(text, width);
+    }
+}
+
 impl ResponseText for OverviewView {
     fn text(&self, width: u16) -> String {
         let all = self.jobs.len();
@@ -293,11 +339,13 @@ impl ResponseText for OverviewView {
             let _ = writeln!(text, "Peer {} does not answer.", member.name);
         }
         text.push_str(&self.peers.seed_warnings(width));
-        for detail in self.jobs.iter().filter_map(|job| job.detail.as_ref()) {
-            let slowest = detail.stages.and_then(|stages| stages.slowest);
-            let slowest = slowest.map(|stage| format!(" The bottleneck is {}.", stage.text()));
-            let words = format!("{}{}", detail.headline, slowest.unwrap_or_default());
-            let _ = writeln!(text, "\n{}", wrapped(&words, usize::from(width)).join("\n"));
+        let detailed = self
+            .jobs
+            .iter()
+            .filter_map(|job| Some((job.line.name.as_str(), job.detail.as_ref()?)));
+        for group in by_cause(detailed) {
+            text.push('\n');
+            write_group(&mut text, &group, width);
         }
         let others = self
             .jobs

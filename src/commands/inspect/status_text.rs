@@ -31,8 +31,10 @@ impl ResponseText for StatusView {
 fn render_status(view: &StatusView, width: u16) -> String {
     let mut text = String::new();
     let line = &mut text;
-    let problem = Problem::find(view).filter(|_| !view.summary.is_empty());
-    write_summary(line, view, problem.as_ref(), width);
+    if !view.headline.is_empty() {
+        write_headline(line, &view.headline, view.problem.as_ref(), width);
+        line.push('\n');
+    }
     write_field(line, "job", &format!("{}, version {}", view.name, view.version));
     write_field(line, "state", &state(view));
     write_source(line, view, width);
@@ -41,7 +43,7 @@ fn render_status(view: &StatusView, width: u16) -> String {
     if let Some(slowest) = view.stages.and_then(|stages| stages.slowest) {
         write_field(line, "slowest", slowest.text());
     }
-    write_errors(line, view, problem.as_ref(), width);
+    write_errors(line, view, width);
     write_holds(line, view, width);
     if let Some(prepared) = &view.details.prepared {
         write_wrapped(line, "prepared", &format_prepared(prepared), width);
@@ -81,18 +83,12 @@ fn render_status(view: &StatusView, width: u16) -> String {
     text
 }
 
-fn write_summary(line: &mut String, view: &StatusView, problem: Option<&Problem<'_>>, width: u16) {
-    if view.summary.is_empty() {
-        return;
-    }
-    let _ = writeln!(line, "{}", wrapped(&view.summary, usize::from(width)).join("\n"));
+/// Appends a job's headline, and the detail and fix of its problem.
+pub(crate) fn write_headline(text: &mut String, headline: &str, problem: Option<&Problem>, width: u16) {
+    let _ = writeln!(text, "{}", wrapped(headline, usize::from(width)).join("\n"));
     if let Some(problem) = problem {
-        write_wrapped(line, "detail", &problem.detail, width);
-        if !problem.fix.is_empty() {
-            write_wrapped(line, "fix", &problem.fix, width);
-        }
+        problem.write(text, width);
     }
-    line.push('\n');
 }
 
 /// Returns whether the job may be waiting for an eligible peer.
@@ -177,15 +173,15 @@ fn write_sink(line: &mut String, view: &StatusView, width: u16) {
     write_wrapped(line, "  waits", &words, width);
 }
 
-/// Appends the pending retries and the current errors. No message or fix is repeated, including those of `problem`.
-fn write_errors(line: &mut String, view: &StatusView, problem: Option<&Problem<'_>>, width: u16) {
+/// Appends the pending retries and the current errors. No message or fix is repeated, including those of the problem.
+fn write_errors(line: &mut String, view: &StatusView, width: u16) {
     for retry in &view.retries {
         write_wrapped(line, "retry", &format_retry(retry), width);
     }
     let failed = view.failure.iter().map(|failure| &failure.error);
     let retried = view.retries.iter().map(|retry| &retry.error);
     let mut shown: Vec<&ErrorReport> = Vec::new();
-    let mut fixes: Vec<&str> = problem.iter().map(|problem| problem.fix.as_str()).collect();
+    let mut explained = view.problem.as_ref().and_then(|problem| problem.code);
     for error in failed.chain(retried).chain(&view.errors) {
         if shown.iter().any(|other| other.is_same(error)) {
             continue;
@@ -197,27 +193,15 @@ fn write_errors(line: &mut String, view: &StatusView, problem: Option<&Problem<'
             Some(failure) if failure.error.is_same(error) => format_failure(failure),
             _ => occurrences(known),
         };
-        let mut parts = match known.faults.len() {
-            0 | 1 => vec![(error.code, error.text.clone(), &error.fix)],
-            _ => known
-                .faults
-                .iter()
-                .map(|fault| (fault.code, fault.one_line(), &fault.fix))
-                .collect(),
-        };
-        if problem
-            .and_then(|problem| problem.error)
-            .is_some_and(|explained| explained.is_same(error))
-        {
-            write_wrapped(line, "error", &format!("{} ({note})", error.code), width);
-            parts.remove(0);
+        let is_explained = explained.take_if(|code| *code == error.code()).is_some();
+        if !is_explained {
+            write_wrapped(line, "error", &format!("{} {} ({note})", error.code(), known.text()), width);
+            continue;
         }
-        for (code, text, fix) in parts {
-            write_wrapped(line, "error", &format!("{code} {text} ({note})"), width);
-            if !fix.is_empty() && !fixes.contains(&fix.as_str()) {
-                write_wrapped(line, "  fix", fix, width);
-                fixes.push(fix);
-            }
+        write_wrapped(line, "error", &format!("{} ({note})", error.code()), width);
+        // Preflight checks may have found further problems, which must be fixed too.
+        for further in known.diagnostics.0.iter().skip(1) {
+            Problem::from(further).write(line, width);
         }
     }
     if let Some(newest) = view.solved_errors.first() {
@@ -228,7 +212,7 @@ fn write_errors(line: &mut String, view: &StatusView, problem: Option<&Problem<'
             newest.at,
             view.name
         );
-        write_wrapped(line, "solved", &words, width);
+        write_wrapped(line, "resolved", &words, width);
     }
 }
 
@@ -432,7 +416,7 @@ fn totals(line: &mut String, view: &TotalsView) {
     ];
     let counts: Vec<String> = events.iter().filter_map(|(word, n)| n.map(|n| plural(n, word))).collect();
     if !counts.is_empty() {
-        write_field(line, "troubles", &counts.join(", "));
+        write_field(line, "events", &counts.join(", "));
     }
 }
 
@@ -559,7 +543,9 @@ mod tests {
     use peer_cluster::health::Desired;
     use peer_flow::error::FlowError;
     use peer_replication::apply::{Reason, RecentCommits, RowByRow};
-    use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+    use peer_replication::diagnostic::Diagnostic;
+    use peer_replication::diagnostic::Diagnostics;
+    use peer_replication::diagnostic::ErrorCode;
     use peer_replication::job::{CopySuspension, LargeTransaction, SinkDetails, TaskTotals};
     use peer_replication::verify::PassResult;
 
@@ -575,7 +561,7 @@ mod tests {
         };
         let mut text = String::new();
         totals(&mut text, &view);
-        assert_eq!(text.lines().last(), Some("troubles  0 conflicts, 2 restarts, 1 move"));
+        assert_eq!(text.lines().last(), Some("events    0 conflicts, 2 restarts, 1 move"));
     }
 
     #[test]
@@ -655,7 +641,7 @@ mod tests {
         view.state = JobPhase::Starting;
         view.retries = vec![retry(error.clone(), 0)];
         view.errors = vec![error.clone()];
-        view.summary = "orders is not running.".into();
+        view.explain(None, "");
         let text = view.text(200);
         assert_eq!(
             (
@@ -677,18 +663,18 @@ mod tests {
 
     #[test]
     fn each_fault_of_a_refusal_has_its_own_line_and_fix() {
-        let fault = |name: &str| Fault::new(ErrorCode::GtidMode, name, "OFF", "ON", format!("SET {name} = ON"));
-        let refusal = FlowError::Refused(Faults(vec![fault("a"), fault("b")])).report("t".into());
-        let view = StatusView {
-            summary: "orders is not running.".into(),
+        let fault = |name: &str| Diagnostic::new(ErrorCode::GtidMode, name, "OFF", "ON", format!("SET {name} = ON"));
+        let refusal = FlowError::Refused(Diagnostics(vec![fault("a"), fault("b")])).report("t".into());
+        let mut view = StatusView {
             state: JobPhase::Starting,
             retries: vec![retry(refusal.clone(), 0)],
             errors: vec![refusal],
             ..StatusView::unmeasured("orders", 1, 1, Desired::Run)
         };
+        view.explain(None, "");
         let text = view.text(200);
         for part in [
-            "detail    a: found OFF, expected ON (the first of 2 problems)\n",
+            "detail    a: found OFF, expected ON [PEER1354]\n",
             "fix       SET a = ON\n",
             "b: found OFF",
             "SET b = ON",

@@ -9,7 +9,7 @@ use std::fmt::Write;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::job_table::JobRecord;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use peer_replication::verify::{
@@ -161,7 +161,7 @@ fn require_reverse_job(record: &JobRecord) -> Result<(), CommandError> {
     if !record.job_spec().is_some_and(is_unpaired) {
         return Ok(());
     }
-    Err(CommandError::invalid(Fault::new(
+    Err(CommandError::invalid(Diagnostic::new(
         ErrorCode::UnsafeRepair,
         format!("repair of job {}", record.name),
         "the target's own site also writes to the tables, and the job has no `reverse_job`",
@@ -313,10 +313,10 @@ impl ResponseText for VerifyView {
         text
     }
 
-    fn refusal(&self) -> Option<Faults> {
+    fn refusal(&self) -> Option<Diagnostics> {
         match self.verdict {
             Verdict::Equal => None,
-            Verdict::NotCompared | Verdict::Different => Some(Faults::default()),
+            Verdict::NotCompared | Verdict::Different => Some(Diagnostics::default()),
         }
     }
 }

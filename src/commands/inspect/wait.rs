@@ -10,7 +10,7 @@ use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::health::JobPhase;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::Task;
 use peer_replication::stream::TransactionSet;
@@ -144,7 +144,7 @@ impl ResponseText for WaitView {
         }
     }
 
-    fn refusal(&self) -> Option<Faults> {
+    fn refusal(&self) -> Option<Diagnostics> {
         let found = match self.missing.as_str() {
             _ if self.reached => return None,
             "" => format!("the job is {}, so its tables may be incomplete", self.state.as_str()),
@@ -155,7 +155,7 @@ impl ResponseText for WaitView {
             self.name
         );
         Some(
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::WaitTimedOut,
                 format!("job {}", self.name),
                 found,

@@ -10,9 +10,8 @@ use futures_util::future::OptionFuture;
 use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_cluster::check::cluster::needs_login;
-use peer_replication::check::finding::Severity;
 use peer_replication::check::{CheckLine, Checks};
-use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::diagnostic::{Diagnostics, ErrorCode, Severity};
 use peer_replication::job::JobSpec;
 use peer_replication::job::document::to_document;
 use serde::{Deserialize, Serialize};
@@ -26,6 +25,7 @@ use crate::commands::http_request::Route;
 use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::job::plan::update_recheck;
 use crate::commands::job_change::live_job;
+use crate::commands::text::write_action;
 use crate::commands::text::{wrapped, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 
@@ -140,10 +140,10 @@ impl CheckView {
     /// Returns whether `check` failed only as a consequence of a failed login that another check already reports.
     fn is_consequence(&self, check: &CheckLine) -> bool {
         let fails = |check: &CheckLine| check.finding.severity == Severity::Fail;
-        let Some(side) = needs_login(check.finding.id).filter(|_| fails(check)) else {
+        let Some(side) = needs_login(check.finding.code).filter(|_| fails(check)) else {
             return false;
         };
-        let is_login = |other: &CheckLine| other.side == side && other.finding.id == ErrorCode::DatabaseLogin;
+        let is_login = |other: &CheckLine| other.side == side && other.finding.code == ErrorCode::DatabaseLogin;
         self.checks.iter().any(|other| fails(other) && is_login(other))
     }
 }
@@ -153,7 +153,7 @@ impl ResponseText for CheckView {
     fn text(&self, width: u16) -> String {
         let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);
         let following = self.checks.iter().filter(|check| self.is_consequence(check));
-        let following: Vec<String> = following.map(|check| check.finding.id.to_string()).collect();
+        let following: Vec<String> = following.map(|check| check.finding.code.to_string()).collect();
         let warns = of(Severity::Warn).count();
         let fine = of(Severity::Ok).count();
         let fails = of(Severity::Fail).count() - following.len();
@@ -187,8 +187,8 @@ impl ResponseText for CheckView {
     }
 
     /// Signals a failed check with an empty list of faults, because the text output already lists them.
-    fn refusal(&self) -> Option<Faults> {
-        (!self.ok).then(Faults::default)
+    fn refusal(&self) -> Option<Diagnostics> {
+        (!self.ok).then(Diagnostics::default)
     }
 }
 
@@ -203,22 +203,20 @@ fn summary_line(checks: usize) -> String {
 pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: u16) -> String {
     let mut text = String::new();
     for CheckLine { finding, .. } in checks {
-        let head = format!("{:<4}  {:<8}  ", finding.severity.as_str(), finding.id);
-        // Strip the address from `found`, because `object` already includes it.
-        let address = finding.object.rsplit(' ').next().unwrap_or_default();
-        let found = finding.found.strip_prefix(&format!("`{address}` ")).unwrap_or(&finding.found);
-        let words = format!("{}: {found}", finding.object);
+        let head = format!("{:<4}  {:<8}  ", finding.severity.as_str(), finding.code);
+        let words = finding.finding();
         write_indented(&mut text, &head, MARGIN, &words, width);
         if finding.severity == Severity::Ok {
             continue;
         }
-        for (label, words) in [("expected", finding.expected.as_str()), ("fix", finding.fix.as_str())]
+        for (label, words) in [("expected", finding.expected.as_str()), ("detail", finding.detail.as_str())]
             .into_iter()
             .filter(|(_, words)| !words.is_empty())
         {
             let head = format!("{:MARGIN$}{label:<10}", "");
             write_indented(&mut text, &head, DEEP_MARGIN, words, width);
         }
+        write_action(&mut text, &format!("{:MARGIN$}{:<10}", "", "fix"), &finding.fix, width);
     }
     text
 }
@@ -227,9 +225,9 @@ pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: 
 pub(crate) fn digest(warnings: &[CheckLine], width: u16) -> String {
     let findings = || warnings.iter().map(|check| &check.finding);
     let mut text = String::new();
-    for code in findings().map(|finding| finding.id).unique() {
+    for code in findings().map(|finding| finding.code).unique() {
         let same_found = findings()
-            .filter(|finding| finding.id == code)
+            .filter(|finding| finding.code == code)
             .chunk_by(|finding| &finding.found);
         let mut sentences = same_found
             .into_iter()
@@ -255,8 +253,8 @@ fn write_indented(text: &mut String, head: &str, margin: usize, words: &str, wid
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::check::Side;
     use peer_replication::check::finding::Check;
+    use peer_replication::diagnostic::Side;
 
     use super::*;
 
@@ -298,7 +296,7 @@ mod tests {
         checks.add(
             Side::Target,
             "sh-1",
-            [bad(ErrorCode::DatabaseLogin, "target a:1", "`a:1` answered error 1045")],
+            [bad(ErrorCode::DatabaseLogin, "target a:1", "answered error 1045")],
         );
         checks.add(
             Side::Cluster,

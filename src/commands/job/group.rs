@@ -13,7 +13,7 @@ use peer_cluster::access::Role;
 use peer_cluster::job_table::{DatabaseGroup, Register, unknown_group};
 use peer_flow::login::secrets;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::Incarnation;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
@@ -174,7 +174,7 @@ impl PeerCommand for GroupCommand {
             join_all(checks)
                 .await
                 .into_iter()
-                .collect::<Result<(), Fault>>()
+                .collect::<Result<(), Diagnostic>>()
                 .map_err(CommandError::exists)?;
         }
         store(peer, group).await
@@ -219,7 +219,7 @@ fn with_primary(group: DatabaseGroup, member: &str) -> Result<DatabaseGroup, Com
         let names = group.members.keys().cloned().collect::<Vec<_>>().join(", ");
         let found = format!("no member `{member:.80}`");
         let expected = format!("one of {names}");
-        return Err(CommandError::invalid(Fault::new(
+        return Err(CommandError::invalid(Diagnostic::new(
             ErrorCode::InvalidGroupChange,
             format!("group {}", group.name),
             found,
@@ -255,13 +255,13 @@ async fn check_new_primary(
     task: Task,
     old: &DatabaseGroup,
     new: &DatabaseGroup,
-) -> Result<(), Fault> {
+) -> Result<(), Diagnostic> {
     let object = format!("group {}", old.name);
     let job = &spec.name;
     let from = &old.primary;
     let to = &new.primary;
     let (Some(old_address), Some(new_address)) = (old.primary_address(), new.primary_address()) else {
-        return Err(Fault::new(
+        return Err(Diagnostic::new(
             ErrorCode::InvalidGroupChange,
             object,
             format!("job {job} uses it"),
@@ -269,14 +269,14 @@ async fn check_new_primary(
             "purge its jobs first",
         ));
     };
-    let refuse = |found: Redactable, fix: &str| {
+    let refuse = |found: Redactable, fix: Action| {
         let expected = "a new primary that is the only writable server and has all of the old primary's transactions";
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::UnfitPrimary,
             &object,
             found,
             expected,
-            format!("{fix}; `group switch --force` skips these checks"),
+            fix.note("`group switch --force` skips these checks."),
         )
     };
     // Query the new primary last. Otherwise, a transaction committed between the queries would appear to be missing from it.
@@ -290,7 +290,7 @@ async fn check_new_primary(
         Ok(Err(fault)) if !is_transient(&fault) => {
             return Err(refuse(
                 redactable!("{from} is running, and may accept writes: {}", fault.found),
-                &fault.fix,
+                fault.fix,
             ));
         }
         answer => answer.ok().and_then(Result::ok),
@@ -298,13 +298,13 @@ async fn check_new_primary(
     let after = server(new_address)
         .inspect()
         .await
-        .map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), &fault.fix))?;
+        .map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), fault.fix))?;
     let mut needed = applied.filter(|_| task == Task::Source).unwrap_or_default();
     if let Some(before) = before.filter(|before| before.server_uuid != after.server_uuid) {
         if before.is_writable {
             return Err(refuse(
                 format!("{from} still accepts writes").into(),
-                "run SET GLOBAL super_read_only = ON on that server",
+                "run SET GLOBAL super_read_only = ON on that server".into(),
             ));
         }
         needed.union(&before.executed);
@@ -321,22 +321,22 @@ async fn check_new_primary(
     if !missing.is_empty() {
         Err(refuse(
             format!("{to} lacks {} transactions: {missing}", missing.count()).into(),
-            "wait for the new primary to catch up",
+            "wait for the new primary to catch up".into(),
         ))
     } else if task == Task::Source && after.server_uuid == written_to {
         Err(refuse(
             format!("{to} is the target of job {job}").into(),
-            "correct its address",
+            "correct its address".into(),
         ))
     } else if task == Task::Sink && !written_to.is_empty() && !is_related {
         Err(refuse(
             format!("{to} is not a replica of server {written_to}, to which job {job} has written").into(),
-            "correct its address",
+            "correct its address".into(),
         ))
     } else if task == Task::Sink && !after.is_writable {
         Err(refuse(
             format!("{to} is read-only, and job {job} writes to it").into(),
-            "promote it first",
+            "promote it first".into(),
         ))
     } else {
         Ok(())

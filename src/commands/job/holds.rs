@@ -7,7 +7,7 @@ use peer_cluster::access::Role;
 use peer_cluster::health::Desired;
 use peer_cluster::job_table::operations::OperationError;
 use peer_cluster::job_table::{HoldKind, JobRecord};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::ownership::FenceRow;
 use peer_replication::scope::LOST_PROGRESS;
@@ -116,7 +116,7 @@ async fn adopt_mirrored(peer: &PeerHandle, record: &JobRecord) -> Result<Option<
         _ => None,
     };
     if let Some((found, fix)) = obstacle {
-        return Err(CommandError::exists(Fault::new(
+        return Err(CommandError::exists(Diagnostic::new(
             ErrorCode::TargetCommandFailed,
             format!("job {}", record.name),
             found,

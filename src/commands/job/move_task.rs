@@ -11,7 +11,7 @@ use peer_cluster::job_table::merge::{EffectiveState, effective};
 use peer_cluster::placement::JobRankings;
 use peer_cluster::placement::ranking::Outcome;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::{ChosenPeer, SinkSpec, Task};
 use serde::{Deserialize, Serialize};
@@ -143,7 +143,7 @@ impl MoveView {
         };
         reached
             .map(|()| verdict.peer)
-            .map_err(|fault| self.refusal(&fault.found, &fault.fix))
+            .map_err(|fault| self.refusal(&fault.found, fault.fix))
     }
 
     async fn hand_over(&self, own: &PeerHandle, node: &NodeId) -> Result<(), CommandError> {
@@ -169,9 +169,9 @@ impl MoveView {
         })
     }
 
-    fn refusal(&self, found: impl Into<Redactable>, fix: impl Into<Redactable>) -> CommandError {
+    fn refusal(&self, found: impl Into<Redactable>, fix: impl Into<Action>) -> CommandError {
         let object = format!("peer {} for the {} task of job {}", self.peer, self.task.as_str(), self.name);
-        CommandError::exists(Fault::new(
+        CommandError::exists(Diagnostic::new(
             ErrorCode::TaskNotMoved,
             object,
             found,

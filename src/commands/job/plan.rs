@@ -13,10 +13,10 @@ use peer_cluster::health::JobSummary;
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, with_resyncs};
 use peer_cluster::placement::JobRankings;
-use peer_replication::check::finding::{Finding, Severity, faults};
+use peer_replication::check::finding::faults;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{CheckLine, Checks, ColumnPlan, TablePlan};
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode, Severity};
 use peer_replication::job::JobSpec;
 use peer_replication::job::document::to_document;
 use peer_replication::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
@@ -165,11 +165,12 @@ pub struct PlanView {
     /// The source's current tables, each with its destination; `None` if they are unknown.
     pub tables: Option<Vec<TablePlan>>,
     /// Why the tables are unknown, or why the job would fail with these tables.
-    pub tables_faults: Vec<Fault>,
+    pub tables_faults: Vec<Diagnostic>,
     /// Findings about other jobs that write into the same tables of the target.
-    pub other_jobs: Vec<Finding>,
+    #[serde(serialize_with = "peer_replication::check::finding::serialize_with_ids")]
+    pub other_jobs: Vec<Diagnostic>,
     /// Why the submit would be refused; empty when it would not.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<Diagnostic>,
     /// The plan for the opposite direction of a DTLE file with `TwoWaySync`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverse: Option<Box<PlanView>>,
@@ -179,7 +180,7 @@ impl PlanView {
     /// Adds the findings about other jobs. `begins` is true if the job would start from scratch instead of continuing from
     /// earlier progress. Only then does a failed finding make the plan's result `Refused`.
     #[must_use]
-    pub fn with_other_jobs(mut self, findings: Vec<Finding>, begins: bool) -> Self {
+    pub fn with_other_jobs(mut self, findings: Vec<Diagnostic>, begins: bool) -> Self {
         self.other_jobs = findings;
         if begins {
             self.faults.extend(faults(&self.other_jobs, Severity::Fail).0);
@@ -267,7 +268,7 @@ fn update_base(seen: &JobSummary<'_>) -> UpdateBase {
 }
 
 /// One fault for each difference that prevents the update; empty if the update is accepted.
-fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
+fn refusals(job: &str, differences: &[Difference]) -> Vec<Diagnostic> {
     let costly = differences.iter().filter(|found| found.impact.is_refused());
     let fault = |found: &Difference| {
         let (expected, fix) = match found.path.as_str() {
@@ -278,12 +279,11 @@ fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
             _ => (
                 "the settings that were in effect when the job's progress was recorded on the target",
                 format!(
-                    "keep the old value; to make the target equal to the source, run `peer resync {job}`. If you need the new value, \
-                     replace the job with a new one. For MySQL, existing_table = \"sync\" lets that job send only the rows that differ"
+                    "keep the old value, which only a new job can replace; to make the target equal to the source, run `peer resync {job}`"
                 ),
             ),
         };
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::IncompatibleUpdate,
             format!("job {job}"),
             found.text.clone(),
@@ -348,7 +348,7 @@ pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Reche
 }
 
 /// The faults that prevent updating `old` to `new`, as far as this peer knows; empty if there are none.
-pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
+pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Diagnostic> {
     let standing = update_base(&view.summary(old));
     refusals(&old.name.0, &update_differences(old, new, standing))
 }
@@ -397,9 +397,11 @@ impl ResponseText for PlanView {
         text
     }
 
-    fn refusal(&self) -> Option<Faults> {
+    fn refusal(&self) -> Option<Diagnostics> {
         let of_reverse = self.reverse.iter().flat_map(|reverse| &reverse.faults);
-        Faults(self.faults.iter().chain(of_reverse).cloned().collect()).or(()).err()
+        Diagnostics(self.faults.iter().chain(of_reverse).cloned().collect())
+            .or(())
+            .err()
     }
 }
 
@@ -430,7 +432,7 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
         write_field(text, "", &format!("and {more} more"));
     }
     for finding in &view.other_jobs {
-        let words = format!("{} {}: {}", finding.severity.as_str(), finding.id, finding.found);
+        let words = format!("{} {}: {}", finding.severity.as_str(), finding.code, finding.found);
         write_wrapped(text, "jobs", &words, width);
         if finding.severity > Severity::Ok {
             write_wrapped(text, "", &format!("expected {}; {}", finding.expected, finding.fix), width);
@@ -675,14 +677,19 @@ mod tests {
             let codes: Vec<ErrorCode> = found.iter().map(|fault| fault.code).collect();
             assert_eq!(codes, [ErrorCode::IncompatibleUpdate, ErrorCode::IncompatibleUpdate]);
             assert!(
-                found[0].found.contains("meta_schema") && found[1].fix.contains("peer resync orders"),
+                found[0].found.contains("meta_schema") && found[1].fix.sentence().contains("peer resync orders"),
                 "{found:?}"
             );
         }
         assert!(faults(&new, UpdateBase::Fresh).is_empty());
         let mut moved = spec.clone();
         moved["sink"]["host"] = "c".into();
-        assert!(faults(&moved, UpdateBase::Running)[0].fix.contains("peer stop orders"));
+        assert!(
+            faults(&moved, UpdateBase::Running)[0]
+                .fix
+                .sentence()
+                .contains("peer stop orders")
+        );
         assert!(faults(&moved, UpdateBase::Idle).is_empty());
     }
 

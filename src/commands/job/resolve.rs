@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use peer_cluster::access::Role;
 use peer_cluster::job_table::Register;
 use peer_replication::apply::{ConflictKind, OnConflict};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::ResolveRequest;
 use peer_replication::stream::TransactionId;
@@ -73,7 +73,7 @@ impl PeerCommand for ResolveConflict {
                 self.job
             );
             let found = "the job is not paused by a conflict in a transaction, or it is paused at a different transaction";
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::TransactionAlreadyApplied,
                 format!("job {}", self.job),
                 found,
@@ -87,7 +87,7 @@ impl PeerCommand for ResolveConflict {
         {
             let found = "both sites changed the row, and each of the two jobs resolves the conflict only on its own target";
             let fix = "set matching policies for both jobs (docs/guides/two-way.md)";
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::RowConflict,
                 format!("job {}", self.job),
                 found,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use peer_cluster::access::Role;
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use peer_replication::scope::selection::choose_one;
@@ -164,7 +164,7 @@ impl PeerCommand for Resync {
         let mut faults = unknown(&spec, &self.tables);
         faults.extend(self.wins.is_none().then(|| winner_required(&spec)).flatten());
         faults.extend(reverse_job_fault(peer, &spec).await);
-        Faults(faults).or(()).map_err(CommandError::invalid)?;
+        Diagnostics(faults).or(()).map_err(CommandError::invalid)?;
         Ok(ResyncView {
             tables: self.tables.iter().map(ToString::to_string).collect(),
             needs_resume: record
@@ -214,7 +214,7 @@ impl ResponseText for ResyncView {
 }
 
 /// Returns a fault if the job's target is also written at its own site.
-fn winner_required(spec: &JobSpec) -> Option<Fault> {
+fn winner_required(spec: &JobSpec) -> Option<Diagnostic> {
     let has_reverse_job = spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some());
     let in_transit = if has_reverse_job {
         "Changes that are on their way from the target's site are kept"
@@ -222,7 +222,7 @@ fn winner_required(spec: &JobSpec) -> Option<Fault> {
         "First stop the writes at the other sites and let them arrive, because the job has no `reverse_job`"
     };
     spec.has_loop_guard().then(|| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::SharedTableResync,
             format!("job {}", spec.name),
             "the target's own site also writes to the tables (loop = \"guard\")",
@@ -234,7 +234,7 @@ fn winner_required(spec: &JobSpec) -> Option<Fault> {
 
 /// Returns a fault if the job's source lacks rows of the other site that the sink could not recognize as being on their way. The
 /// resynchronization would delete them there.
-async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Fault> {
+async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Diagnostic> {
     let name = spec.sink.as_mysql()?.reverse_job.as_ref()?;
     let record = peer.record(name)?;
     let reverse = record.job_spec()?;
@@ -268,7 +268,7 @@ async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Fault> {
         return None;
     };
     let found = format!("its reverse job {name} {found}");
-    Some(Fault::new(
+    Some(Diagnostic::new(
         ErrorCode::SharedTableResync,
         format!("job {}", spec.name),
         found,
@@ -278,10 +278,10 @@ async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Fault> {
 }
 
 /// Returns a fault for each table that the job does not replicate.
-fn unknown(spec: &JobSpec, tables: &[TableName]) -> Vec<Fault> {
+fn unknown(spec: &JobSpec, tables: &[TableName]) -> Vec<Diagnostic> {
     let is_unknown = |table: &&TableName| choose_one(&spec.tables, &spec.selection, table).is_none();
     let fault = |table: &TableName| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::UnknownTable,
             format!("table {table}"),
             format!("job {} does not replicate this table", spec.name),

@@ -1,13 +1,13 @@
 //! Refuses changes to table rules that a job cannot apply safely.
 
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::scope::{JobScope, ScopeEffect, TableSelector};
 use peer_schema::sql::name::TableName;
 
 /// Returns a fault if a table's rule cannot change from `before` to `next`. `tables` are the tables of `next`.
-pub(super) fn rule_update_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Fault> {
+pub(super) fn rule_update_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Diagnostic> {
     if next.sink.as_mysql().is_some() {
         two_way_update_fault(before, next, tables)
     } else {
@@ -16,7 +16,7 @@ pub(super) fn rule_update_fault(before: &JobScope, next: &JobSpec, tables: &[Job
 }
 
 /// An origin is part of a Kafka record's key, so a compacted topic would keep each row under both origins.
-fn record_key_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Fault> {
+fn record_key_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Diagnostic> {
     let [old, new] = [before.selector(), next.scope().selector()];
     let origin = |rules: &TableSelector, name: &TableName| {
         let rule = rules.choice(name)?.rule;
@@ -24,7 +24,7 @@ fn record_key_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) 
     };
     let is_changed = |own: &&JobTableInfo| origin(&old, &own.source).is_some_and(|old| Some(old) != origin(&new, &own.source));
     let table = tables.iter().find(is_changed)?;
-    Some(Fault::new(
+    Some(Diagnostic::new(
         ErrorCode::IncompatibleUpdate,
         format!("table {}", table.source),
         "another origin, so that new records would have different keys than earlier records of the same rows",
@@ -34,12 +34,12 @@ fn record_key_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) 
 }
 
 /// A new rule would resynchronize a table without regard for changes that are on their way from the target's site.
-fn two_way_update_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Fault> {
+fn two_way_update_fault(before: &JobScope, next: &JobSpec, tables: &[JobTableInfo]) -> Option<Diagnostic> {
     // Carry over the existing resync requests. A job file never contains them, so `next` lacks them, but an update keeps them.
     let after = JobScope::new(next.tables.clone(), next.selection.clone(), before.resyncs().clone());
     let is_again = |own: &&JobTableInfo| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
     let table = tables.iter().find(is_again).filter(|_| next.has_loop_guard())?;
-    Some(Fault::new(
+    Some(Diagnostic::new(
         ErrorCode::SharedTableResync,
         format!("table {}", table.source),
         "the target's own site also writes to the table (loop = \"guard\"), and a new rule could overwrite its rows",

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use peer_cluster::access::Role;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::skip::REASON_CHARS_MAX;
 use peer_replication::stream::{TransactionId, TransactionSet};
@@ -60,7 +60,7 @@ impl PeerCommand for SkipTransaction {
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         let record = live_job(peer, &self.job)?;
         if inspect_target(peer, &record).await?.executed.contains(&self.gtid) {
-            return Err(CommandError::exists(Fault::new(
+            return Err(CommandError::exists(Diagnostic::new(
                 ErrorCode::TransactionAlreadyApplied,
                 format!("transaction {}", self.gtid),
                 "the transaction was already applied on the target, or skipped",

@@ -12,9 +12,8 @@ use peer_cluster::access::Role;
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::with_resyncs;
 use peer_cluster::job_table::operations::OperationError;
-use peer_replication::check::finding::Severity;
-use peer_replication::check::{CheckLine, OnMissingTables, Side};
-use peer_replication::diagnostic::{ErrorCode, Fault, Faults};
+use peer_replication::check::{CheckLine, OnMissingTables};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode, Severity, Side};
 use peer_replication::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use peer_replication::job::JobSpec;
 use peer_replication::job::document::to_document;
@@ -136,11 +135,8 @@ impl PeerCommand for Submit {
         let of_reverse = of_reverse?;
         let mut submitted = self.store(peer, &spec, self.expect_version, warnings).await?;
         let stored = self.store(peer, &reverse, None, of_reverse).await.map_err(|mut error| {
-            for fault in &mut error.faults.0 {
-                fault.fix = fault
-                    .fix
-                    .map(|fix| format!("{fix}. Job {} was stored, so submit the file again", spec.name));
-            }
+            let stored = format!("job {} was stored, so the file must be submitted again", spec.name);
+            error.faults = error.faults.map(|fault| fault.with_detail(&stored));
             error
         })?;
         submitted.reverse = Some(Box::new(stored));
@@ -249,7 +245,7 @@ impl Submit {
             .any(|fault| fault.code == ErrorCode::NoTableSelected)
         {
             // Do not ask for privileges on a schema whose name may be misspelled.
-            checks.0.retain(|check| check.finding.id != ErrorCode::TargetPrivileges);
+            checks.0.retain(|check| check.finding.code != ErrorCode::TargetPrivileges);
         }
         warnings_or_refusal(checks)
     }
@@ -286,7 +282,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
         let tables = job_tables(peer.me(), &new).await;
         faults.extend(rule_update_fault(&before.scope(), &new, &tables));
     }
-    Faults(faults).or(()).map_err(CommandError::exists)
+    Diagnostics(faults).or(()).map_err(CommandError::exists)
 }
 
 /// Refuses to add the loop guard to an existing job and to create its reverse job in one step. The reverse job could start while
@@ -297,7 +293,7 @@ fn refuse_unguarded(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandErro
     if old.is_none_or(|old| old.has_loop_guard()) {
         return Ok(());
     }
-    Err(CommandError::exists(Fault::new(
+    Err(CommandError::exists(Diagnostic::new(
         ErrorCode::ReplicationLoop,
         format!("job {name}"),
         "the job already exists without a loop guard, so TwoWaySync would replicate its changes back",
@@ -341,7 +337,7 @@ fn exists_error(spec: &JobSpec, old: &JobRecord) -> CommandError {
     let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
         differences(&entry.spec, &with_resyncs(to_document(spec), old))
     });
-    CommandError::exists(Fault::new(
+    CommandError::exists(Diagnostic::new(
         ErrorCode::JobExists,
         format!("job {}", spec.name),
         format!(
@@ -431,7 +427,7 @@ impl ResponseText for SubmitView {
         let waits = self.warnings.iter().find(lacks).map_or_else(String::new, |lack| {
             format!(
                 "{} is waiting, because no peer can run it yet: see {} below\n",
-                self.name, lack.finding.id
+                self.name, lack.finding.code
             )
         });
         let restart = if self.needs_restart {

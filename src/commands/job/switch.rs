@@ -11,7 +11,7 @@ use peer_cluster::access::Role;
 use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_replication::cutover::failback::failback;
-use peer_replication::diagnostic::{Fault, Faults};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics};
 use peer_replication::ids::JobName;
 use peer_replication::job::{StartPoint, Task};
 use serde::{Deserialize, Serialize};
@@ -361,7 +361,7 @@ pub struct SwitchView {
     /// How long writes were blocked on both servers; `None` while they are still blocked, or if they never were.
     pub held_ms: Option<u64>,
     /// Why the switch cannot begin, why it failed, or what it is waiting for.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<Diagnostic>,
 }
 
 impl SwitchView {
@@ -399,7 +399,7 @@ impl ResponseText for SwitchView {
         self.steps.iter().chain(&more).flat_map(|step| [step, "\n"]).collect()
     }
 
-    fn refusal(&self) -> Option<Faults> {
-        Faults(self.faults.clone()).or(()).err()
+    fn refusal(&self) -> Option<Diagnostics> {
+        Diagnostics(self.faults.clone()).or(()).err()
     }
 }

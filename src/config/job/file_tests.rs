@@ -476,7 +476,7 @@ fn job_cannot_read_files_or_environment() {
         "user = \"repl\"",
         "user = \"repl\"\ntls = \"verify-ca\"\nca = \"/var/lib/peer/cluster.key\"",
     );
-    assert!(found.fix.contains("-----BEGIN CERTIFICATE-----"), "{found}");
+    assert!(found.fix.sentence().contains("-----BEGIN CERTIFICATE-----"), "{found}");
 }
 
 #[test]

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use peer_cluster::placement::reach;
 use peer_replication::apply::RowCheck;
 use peer_replication::ddl::DdlPolicy;
-use peer_replication::diagnostic::Faults;
+use peer_replication::diagnostic::Diagnostics;
 use peer_replication::job::database::address;
 use peer_replication::job::document::add_implied_values;
 use peer_replication::job::{JobSpec, SinkSpec, pair};
@@ -40,13 +40,13 @@ use crate::config::fault_list::{FaultList, JOB};
 const TEXT_BYTES_MAX: usize = 256 << 10;
 
 /// Parses a job file. The error lists all faults.
-pub fn parse_job(text: &str) -> Result<JobSpec, Faults> {
+pub fn parse_job(text: &str) -> Result<JobSpec, Diagnostics> {
     parse_converted_job(text, Vec::new(), &CancellationToken::new())
 }
 
 /// Parses a job file that was generated from another file. `origins` maps each line of `text` to its line in the original file,
 /// so that faults refer to the original. Once `cancel` is cancelled, no more patterns are compiled, and the file is refused.
-pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>, cancel: &CancellationToken) -> Result<JobSpec, Faults> {
+pub(crate) fn parse_converted_job(text: &str, origins: Vec<usize>, cancel: &CancellationToken) -> Result<JobSpec, Diagnostics> {
     if text.len() > TEXT_BYTES_MAX {
         let mut faults = FaultList::new("", JOB);
         let expected = format!("at most {TEXT_BYTES_MAX} bytes");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use peer_cluster::placement::constraint::{self, CONSTRAINTS_MAX};
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::{Constraint, OPERATORS};
 
 use crate::config::fault_list::FaultList;
@@ -50,7 +50,7 @@ fn limited_blocks<'a>(level: &'a Entry, key: &str, faults: &mut FaultList) -> &'
     }
 }
 
-fn report(block: &Entry, found: impl IntoIterator<Item = Fault>, faults: &mut FaultList) {
+fn report(block: &Entry, found: impl IntoIterator<Item = Diagnostic>, faults: &mut FaultList) {
     for fault in found {
         faults.add_external(block.place().at, block.path(), fault);
     }

@@ -1,7 +1,7 @@
 //! Parses the arguments of `peer set`, such as `link.rate=10 MB/s`. Each value is checked as it would be in a job file.
 
 use itertools::Itertools;
-use peer_replication::diagnostic::Faults;
+use peer_replication::diagnostic::Diagnostics;
 use peer_replication::job::update_plan::settable_keys;
 use peer_replication::job::{JobKey, KeyType, Setting};
 use toml::Spanned;
@@ -11,7 +11,7 @@ use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job::entry::EntryValue;
 use crate::config::job::reader::{read_value, sample_value};
 
-pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Faults> {
+pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Diagnostics> {
     let mut faults = FaultList::new("", JOB);
     let mut settings = Vec::new();
     let mut seen = Vec::new();

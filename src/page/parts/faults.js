@@ -10,7 +10,7 @@ export function faultList(faults) {
   const row = (fault, field) => (fault[field] ? html`<dt>${label(fault, field)}</dt><dd>${prose(fault[field])}</dd>` : nothing);
   const item = (fault) => html`<li class=${fault.severity === 'warn' ? 'watch' : 'act'}>
     <b>${say(`fault.${fault.severity ?? 'fail'}`)}</b> ${codeLink(fault.code ?? fault.id)} ${prose(fault.object)}
-    <dl class="facts">${['found', 'expected', 'fix'].map((field) => row(fault, field))}</dl>
+    <dl class="facts">${['found', 'expected', 'detail', 'fix'].map((field) => row(fault, field))}</dl>
   </li>`;
   return html`<ul class="faults">${faults.map(item)}</ul>`;
 }

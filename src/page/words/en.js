@@ -343,6 +343,7 @@ export default {
   'fault.problem': 'Problem',
   'fault.found': 'Found',
   'fault.expected': 'Expected',
+  'fault.detail': 'Detail',
   'fault.fix': 'What to do',
   'fault.unanswered': 'The peer does not answer.',
 

@@ -333,6 +333,7 @@ export default {
   'fault.problem': '问题',
   'fault.found': '实际',
   'fault.expected': '预期',
+  'fault.detail': '详情',
   'fault.fix': '处理办法',
   'fault.unanswered': '节点无响应。',
 

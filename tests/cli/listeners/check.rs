@@ -11,7 +11,10 @@ async fn http_check_returns_a_flat_list_of_findings() {
     assert_eq!((status, &view["ok"]), (200, &true.into()));
     let mut keys: Vec<&String> = view["checks"][0].as_object().unwrap().keys().collect();
     keys.sort();
-    assert_eq!(keys, ["expected", "fix", "found", "id", "object", "peer", "severity", "side"]);
+    assert_eq!(
+        keys,
+        ["code", "expected", "fix", "found", "id", "object", "peer", "severity", "side"]
+    );
     let (status, view) = listeners.json("POST", "/v1/check", "other").await;
     assert_eq!((status, &view["ok"]), (200, &false.into()));
     assert_eq!(view["checks"][1]["severity"], "fail");

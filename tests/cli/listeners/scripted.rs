@@ -37,9 +37,9 @@ use peer_cluster::membership::member::TaskCounts;
 use peer_cluster::placement::VerdictTotals;
 use peer_cluster::supervision::Readiness;
 use peer_replication::apply::{Conflict, ConflictList, RowDisplay, SourceChange};
-use peer_replication::check::finding::{Check, Severity};
-use peer_replication::check::{CheckLine, Checks, Side};
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault, Faults};
+use peer_replication::check::finding::Check;
+use peer_replication::check::{CheckLine, Checks};
+use peer_replication::diagnostic::{Diagnostic, Diagnostics, Disposition, ErrorCode, Severity, Side};
 use peer_replication::ids::{Epoch, JobName};
 use peer_replication::job::{ErrorReport, SinkStatus, TableCopyState, TableProgress};
 use peer_replication::text::JobPattern;
@@ -178,18 +178,16 @@ fn orders() -> StatusView {
         ],
         ..SinkStatus::default()
     });
-    view.errors.push(ErrorReport {
-        at: "2026-01-02T03:04:05Z".to_owned(),
-        class: Disposition::Retry,
-        code: ErrorCode::DatabaseUnreachable,
-        text: "the target did not answer within 5 s, and this sentence is long enough to need a second line".into(),
-        fix: "start it".into(),
-        remedy: None,
-        faults: Vec::new(),
-        summary: None,
-        gtid: None,
-        repeated: None,
-    });
+    view.errors.push(ErrorReport::new(
+        "2026-01-02T03:04:05Z".to_owned(),
+        Disposition::Retry,
+        Diagnostic::stating(
+            ErrorCode::DatabaseUnreachable,
+            "job",
+            "the target did not answer within 5 s, and this sentence is long enough to need a second line",
+            "start it",
+        ),
+    ));
     view.placement.push(PlacementView {
         task: "sink".to_owned(),
         peer: "sh-1".to_owned(),
@@ -211,7 +209,7 @@ fn planned(text: &str) -> PlanView {
         note: "a note".to_owned(),
     };
     let fault = || {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::IncompatibleUpdate,
             "job orders",
             "sink.host: b -> c",
@@ -428,7 +426,7 @@ fn jobs() -> JobsView {
 fn submitted(submit: &Submit) -> Result<SubmitView, CommandError> {
     let text = &readable(&submit.file)?.text;
     if !submit.update && text.contains("other") {
-        return Err(CommandError::exists(Fault::new(
+        return Err(CommandError::exists(Diagnostic::new(
             ErrorCode::WireVersionMismatch,
             "job `orders`",
             "another content",
@@ -536,7 +534,7 @@ fn granted(job: &JobOrText) -> Result<GrantsView, CommandError> {
 /// Refuses a text with `broken` in it, for two faults at once.
 fn readable(job: &JobText) -> Result<&JobText, CommandError> {
     let fault = |key: &str| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::JobFileSyntax,
             format!("`{key}`"),
             "unknown key",
@@ -545,7 +543,7 @@ fn readable(job: &JobText) -> Result<&JobText, CommandError> {
         )
     };
     if job.text.contains("broken") {
-        return Err(CommandError::invalid(Faults(vec![fault("a"), fault("b")])));
+        return Err(CommandError::invalid(Diagnostics(vec![fault("a"), fault("b")])));
     }
     Ok(job)
 }

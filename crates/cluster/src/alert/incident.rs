@@ -21,7 +21,7 @@ const RELAPSE_MS: u64 = 3_600_000;
 pub struct Incident {
     pub subject: AlertSubject,
     pub rule: AlertRule,
-    /// What is wrong and what to do.
+    /// What is wrong.
     pub summary: String,
     pub opened_ms: u64,
     /// When the incident was resolved; `None` while it is open.
@@ -57,13 +57,12 @@ impl Incident {
         self.resolved_ms.is_none()
     }
 
-    /// Returns the summary to show. A resolved incident needs no action, so its advice is omitted.
-    pub fn message(&self) -> &str {
-        if self.is_open() {
-            return &self.summary;
+    /// Returns the summary and, while the incident is open, the recommended action.
+    pub fn message(&self) -> String {
+        if !self.is_open() || self.rule == AlertRule::Test {
+            return self.summary.clone();
         }
-        let advice = format!(" {}.", self.rule.advice(&self.subject));
-        self.summary.strip_suffix(advice.as_str()).unwrap_or(self.summary.as_str())
+        format!("{} {}.", self.summary, self.rule.advice(&self.subject))
     }
 
     /// Whether the incident is open, or was resolved within the last day.

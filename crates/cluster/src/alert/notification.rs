@@ -85,7 +85,7 @@ mod tests {
         let notification = AlertNotification::new("prod", &incident, AlertEvent::Firing, "noon");
         assert_eq!(
             notification.render(r#"{"key":"{{secret}}","a":{"b":"{{text}}"}}"#, "k"),
-            r#"{"key":"k","a":{"b":"[peer prod] FIRING: \"{{secret}}\n Opened at noon."}}"#
+            r#"{"key":"k","a":{"b":"[peer prod] FIRING: \"{{secret}}\n Run `peer status orders`. Opened at noon."}}"#
         );
     }
 

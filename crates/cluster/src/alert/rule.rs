@@ -90,7 +90,7 @@ impl AlertRule {
         }
     }
 
-    /// Returns the alert message, which says what is wrong and what to do. `code` is the code of the underlying error.
+    /// Says what is wrong. `code` is the code of the underlying error.
     pub fn describe(self, subject: &AlertSubject, threshold_ms: u64, code: Option<ErrorCode>) -> String {
         let time = format_time(Duration::from_millis(threshold_ms));
         let trouble = match self {
@@ -114,7 +114,7 @@ impl AlertRule {
             Self::Test => return "This is a test of the alert receivers. No action needed.".to_owned(),
         };
         let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
-        format!("{subject} {trouble}{code}. {}.", self.advice(subject))
+        format!("{subject} {trouble}{code}.")
     }
 
     pub(crate) fn advice(self, subject: &AlertSubject) -> String {

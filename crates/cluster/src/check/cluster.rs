@@ -2,10 +2,10 @@
 //!
 //! Pure; fed by `actors::requests::check` with the roster and the peers' reports.
 
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::check::{ClockReading, Side};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::ClockReading;
+use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_replication::ids::NodeId;
 use peer_replication::job::Task;
 use peer_replication::redactable;
@@ -50,7 +50,7 @@ pub fn inspector(ranking: &Ranking, answers: &[ProbeResult]) -> Option<NodeId> {
 
 /// Checks that some peer can log in to a task's database. If the suitable peers do not respond, the errors of the other peers are
 /// not reported, because those peers are not meant to log in.
-pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[ProbeResult]) -> Finding {
+pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[ProbeResult]) -> Diagnostic {
     let (id, side) = match task {
         Task::Source => (ErrorCode::SourceReachability, "source"),
         Task::Sink => (ErrorCode::TargetReachability, "target"),
@@ -90,7 +90,7 @@ pub fn check_reachable(task: Task, address: &str, ranking: &Ranking, answers: &[
 }
 
 /// Returns a failure if the peers for the sink task are alive, but have no direct link to a peer for the source task.
-pub fn check_link(sinks: &Ranking) -> Option<Finding> {
+pub fn check_link(sinks: &Ranking) -> Option<Diagnostic> {
     (sinks.is_cut_off() && sinks.unresponsive.is_empty()).then(|| {
         Check::new(ErrorCode::SinkPlacement, "placement of the sink task").fail(
             sinks.unplaced_reason(Task::Sink),
@@ -101,7 +101,7 @@ pub fn check_link(sinks: &Ranking) -> Option<Finding> {
 }
 
 /// Checks that some peer is both eligible to run a task and able to reach its database.
-pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -> Finding {
+pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -> Diagnostic {
     let id = match task {
         Task::Source => ErrorCode::SourcePlacement,
         Task::Sink => ErrorCode::SinkPlacement,
@@ -150,7 +150,7 @@ pub fn check_placement(task: Task, ranking: &Ranking, answers: &[ProbeResult]) -
 }
 
 /// Checks the clock skew of the two databases and the inspecting peers. Each reading is relative to the requesting peer's clock.
-pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Finding> {
+pub fn check_clock_skew(readings: &[(String, ClockReading)]) -> Option<Diagnostic> {
     let check = Check::new(ErrorCode::ClockSkew, "clocks of databases and peers");
     let first = readings.iter().min_by_key(|(_, reading)| reading.ahead_us)?;
     let last = readings.iter().max_by_key(|(_, reading)| reading.ahead_us)?;
@@ -173,7 +173,7 @@ fn seconds(microseconds: u64) -> String {
 }
 
 /// Returns the finding for a database whose inspecting peer did not respond.
-pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
+pub fn no_response(side: &str, peer: &str, reason: &str) -> Diagnostic {
     Check::new(ErrorCode::SideNotChecked, &format!("check of the {side} through {peer}")).fail(
         reason,
         "an answer",
@@ -183,7 +183,7 @@ pub fn no_response(side: &str, peer: &str, reason: &str) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::check::finding::Severity;
+    use peer_replication::diagnostic::Severity;
     use peer_replication::fixtures::spec;
 
     use super::*;

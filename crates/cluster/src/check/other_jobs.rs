@@ -2,7 +2,7 @@
 
 use peer_replication::check::GuardContext;
 use peer_replication::check::circular::{OtherJob, finding, likely_tables, rings, sources};
-use peer_replication::check::finding::{Finding, Severity};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::document::has_loop_guard;
 use peer_replication::job::{JobSpec, target_endpoint};
@@ -51,7 +51,7 @@ impl PrecedingJobs {
     }
 
     /// Returns why the job must not start; `None` if it may. Compiles the patterns of all rivals, which may take seconds.
-    pub fn refusal(&self, spec: &JobSpec) -> Option<Finding> {
+    pub fn refusal(&self, spec: &JobSpec) -> Option<Diagnostic> {
         let specs = self.specs.iter().filter_map(|text| JobSpec::deserialize(text).ok());
         let others: Vec<OtherJob> = specs
             .filter(|spec| spec.selection.compile().is_ok())

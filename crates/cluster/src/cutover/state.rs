@@ -5,7 +5,7 @@
 
 use peer_replication::cutover::{CutoverParams, ServerCommand, ServerObject, SourceViolation};
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName, NodeId};
 use peer_replication::job::JobSpec;
 use peer_replication::stream::TransactionSet;
@@ -133,7 +133,7 @@ pub struct Cutover {
     /// A one-sentence description of each completed step.
     pub steps: Vec<String>,
     /// Why the cut-over failed, or what it is waiting for; `None` if nothing is wrong.
-    pub fault: Option<Fault>,
+    pub fault: Option<Diagnostic>,
 }
 
 impl Cutover {
@@ -257,6 +257,7 @@ impl Register for SourceViolation {
 }
 
 /// Returns a fault that explains why a job cannot be switched.
-pub fn switch_refused(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Redactable>) -> Fault {
-    Fault::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
+pub fn switch_refused(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Action>) -> Diagnostic {
+    let fix = fix.into().for_job(job);
+    Diagnostic::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }

@@ -3,7 +3,7 @@
 //! To add a reason why a running job makes no progress, add a [`StallCause`] and detect it in `stall`. The job is then no longer up to
 //! date, its timeline counts the stall, and the `stalled` alert covers it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peer_replication::cutover::SourceViolation;
@@ -34,7 +34,7 @@ const LASTING_STALL: Duration = Duration::from_secs(30);
 /// The thresholds, alerts and clocks against which all jobs are judged.
 pub struct HealthContext {
     policy: AlertPolicy,
-    alerted: BTreeSet<AlertSubject>,
+    alerted: BTreeMap<AlertSubject, AlertRule>,
     now: Duration,
     wall_ms: u64,
 }
@@ -45,7 +45,7 @@ impl HealthContext {
         let is_firing = |incident: &Incident| incident.is_open() && !policy.is_muted(&incident.subject, incident.rule, wall_ms);
         let firing = incidents.into_iter().filter(is_firing);
         Self {
-            alerted: firing.map(|incident| incident.subject).collect(),
+            alerted: firing.map(|incident| (incident.subject, incident.rule)).collect(),
             policy,
             now,
             wall_ms,
@@ -84,6 +84,9 @@ pub struct JobHealth {
     /// The lag that is compared with thresholds; `None` if it is not measured or does not indicate a problem.
     #[serde(skip)]
     pub judged_lag_ms: Option<u64>,
+    /// The rule of an open alert about the job that is not muted.
+    #[serde(skip)]
+    pub alert: Option<AlertRule>,
 }
 
 /// A job's state from an operator's point of view, most urgent first (docs/monitoring/web-page.md#when-a-job-needs-attention).
@@ -165,8 +168,11 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
         _ if comparison.is_some_and(|state| state != ComparisonState::Pending) => JobSituation::Differs,
         situation => situation,
     };
-    let purge_in_ms = purge_in_ms(job, &subject, context);
-    let has_warning = purge_in_ms.is_some() || context.alerted.contains(&subject) || (is_failing && job.is_retrying);
+    // A job that is reading has the binary log that it needs, so a report that it was purged predates a resynchronization.
+    let is_reading = job.phase.has_started() && !is_failing;
+    let purge_in_ms = purge_in_ms(job, &subject, context).filter(|ms| *ms > 0 || !is_reading);
+    let alert = context.alerted.get(&subject).copied();
+    let has_warning = purge_in_ms.is_some() || alert.is_some() || (is_failing && job.is_retrying);
     JobHealth {
         situation,
         attention: match SourceViolation::of(job.record) {
@@ -184,6 +190,7 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
         comparison,
         purge_in_ms,
         judged_lag_ms,
+        alert,
     }
 }
 
@@ -218,7 +225,7 @@ impl JobSituation {
 fn base_situation(job: &JobSummary<'_>) -> JobSituation {
     match job.phase {
         JobPhase::Paused => match job.fatal_error() {
-            Some(error) if error.code == ErrorCode::RowConflict => JobSituation::Conflict,
+            Some(error) if error.code() == ErrorCode::RowConflict => JobSituation::Conflict,
             Some(_) => JobSituation::SchemaChange,
             None => JobSituation::Paused,
         },

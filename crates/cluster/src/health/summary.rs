@@ -1,5 +1,7 @@
 //! The facts about one job: its record, its claim and what its sink reports. A job's state and lag are derived here and nowhere else.
 
+use peer_replication::diagnostic::Diagnostic;
+use peer_replication::job::advice::{Situation, Standstill, advise};
 use peer_replication::job::{ErrorReport, JobSpec, SinkPhase};
 use peer_replication::stream::retention::BinlogReport;
 use serde::{Deserialize, Serialize};
@@ -166,6 +168,37 @@ impl<'a> JobSummary<'a> {
     pub fn fatal_error(&self) -> Option<&'a ErrorReport> {
         let mut holds = self.record.holds.values().rev();
         holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
+    }
+
+    /// Completes the action of a diagnostic with the commands that fit the job's holds.
+    pub fn advise(&self, diagnostic: Diagnostic) -> Diagnostic {
+        let Some(spec) = &self.spec else { return diagnostic };
+        let standstill = match self.fatal_error() {
+            _ if self.record.has_failed() => Standstill::Failed,
+            Some(_) => Standstill::Paused,
+            None => Standstill::Retrying,
+        };
+        let is_held = self
+            .record
+            .holds
+            .values()
+            .any(|hold| hold.kind.is_manual() && hold.cause.is_none());
+        advise(
+            diagnostic,
+            Situation::Job {
+                spec,
+                standstill,
+                is_held,
+            },
+        )
+    }
+
+    /// Applies [`Self::advise`] to every diagnostic of an error.
+    pub fn advise_all(&self, error: ErrorReport) -> ErrorReport {
+        ErrorReport {
+            diagnostics: error.diagnostics.map(|diagnostic| self.advise(diagnostic)),
+            ..error
+        }
     }
 
     pub fn desired(&self) -> Desired {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::GROUP_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -43,9 +43,9 @@ impl Register for DatabaseGroup {
     }
 }
 
-pub fn unknown_group(name: &str) -> Fault {
+pub fn unknown_group(name: &str) -> Diagnostic {
     let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");
-    Fault::new(
+    Diagnostic::new(
         ErrorCode::UnknownDatabaseGroup,
         format!("group {name}"),
         "no such group",

@@ -4,6 +4,7 @@
 //! counted in the shared record. The count is approximate. Peers miss each other's moves if they give up at the same moment or
 //! are separated by a partition, and each peer measures the time window with its own wall clock.
 
+use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::ids::{Incarnation, NodeId};
 use peer_replication::job::ErrorReport;
 use peer_replication::job::RESCHEDULE_ATTEMPTS_MAX;
@@ -58,7 +59,7 @@ pub struct Cause {
     pub version: u64,
     /// Number of moves that counted against the limit at the time of the failure.
     pub moves: u32,
-    /// The last error, with truncated texts and without its list of faults.
+    /// The last error, with only its first diagnostic, abridged.
     pub error: ErrorReport,
     #[serde(flatten)]
     pub extra: Extra,
@@ -66,12 +67,10 @@ pub struct Cause {
 
 impl Cause {
     pub fn new(run: RunId, version: u64, moves: u32, error: &ErrorReport) -> Self {
-        let mut error = ErrorReport {
-            fix: error.fix.map(|fix| truncate(fix, TEXT_CHARS_MAX)),
-            faults: Vec::new(),
+        let error = ErrorReport {
+            diagnostics: abridged(error.diagnostics.primary().clone()).into(),
             ..error.clone()
         };
-        error.edit_text(|text| truncate(text, TEXT_CHARS_MAX));
         Self {
             run,
             version,
@@ -92,6 +91,20 @@ impl Move {
             extra: Extra::default(),
         }
     }
+}
+
+fn abridged(mut diagnostic: Diagnostic) -> Diagnostic {
+    let shorten = |text: &str| truncate(text, TEXT_CHARS_MAX);
+    diagnostic.object = shorten(&diagnostic.object);
+    diagnostic.found = diagnostic.found.map(shorten);
+    diagnostic.expected = shorten(&diagnostic.expected);
+    diagnostic.detail = diagnostic.detail.map(shorten);
+    // Half a statement must not be recommended.
+    if diagnostic.fix.sentence().reveal().len() > TEXT_CHARS_MAX {
+        let remedy = diagnostic.fix.remedy().map(Action::from).unwrap_or_default();
+        diagnostic.fix = Action::manual("apply the fixes that `peer check` prints for the job").then(remedy);
+    }
+    diagnostic
 }
 
 fn truncate(text: &str, chars_max: usize) -> String {

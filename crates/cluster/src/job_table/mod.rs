@@ -6,7 +6,7 @@ pub mod merge;
 pub mod operations;
 pub(crate) mod record;
 pub(crate) mod register;
-pub mod remedy_commands;
+
 pub(crate) mod task_report;
 pub mod versions;
 

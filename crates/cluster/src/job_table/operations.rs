@@ -167,11 +167,11 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
     let (mut record, mut spec) = resolved_spec(record)?;
     let version = record.version() + 1;
     let errors = || record.holds.values().filter_map(|hold| Some(&hold.cause.as_ref()?.error));
-    let causes: Vec<ErrorCode> = errors().map(|error| error.code).collect();
+    let causes: Vec<ErrorCode> = errors().map(|error| error.code()).collect();
     let mut requests: Vec<(String, u64)> = tables.iter().map(|table| (table.to_string(), version)).collect();
     if tables.is_empty() {
         requests.push((ALL_TABLES.into(), version));
-        if errors().any(|error| backlog::needs_new_position(error.code, error.remedy.as_ref())) {
+        if errors().any(|error| backlog::needs_new_position(error.code(), error.diagnostics.primary().fix.remedy())) {
             requests.push((NEW_POSITION.into(), version));
         }
         // The permission expires with the next epoch, which a running job may never reach.
@@ -304,7 +304,7 @@ pub fn fail(
     if current_run(&require_live(record)?).as_ref() != Some(&cause.run) {
         return Ok(WriteResult::Unchanged);
     }
-    let (kind, reason) = match cause.error.code {
+    let (kind, reason) = match cause.error.code() {
         ErrorCode::JobCompleted => (HoldKind::Done, reason.into()),
         ErrorCode::RowConflict => (HoldKind::Pause, CONFLICT_REASON.into()),
         ErrorCode::DdlPaused => (HoldKind::Pause, SCHEMA_CHANGE_REASON.into()),
@@ -334,7 +334,7 @@ pub fn release(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Opera
     let asks = |hold: &Hold| {
         hold.cause
             .as_ref()
-            .is_some_and(|cause| cause.error.code == ErrorCode::DdlPaused)
+            .is_some_and(|cause| cause.error.code() == ErrorCode::DdlPaused)
     };
     record.restart += u64::from(record.holds.values().any(|hold| hold.kind.is_manual() && asks(hold)));
     record.holds.retain(|_, hold| !hold.kind.is_manual());

@@ -3,6 +3,7 @@
 //! Built by `actors::tasks` and placement, and requested by `actors::requests::job_report`. This module contains no decision
 //! logic.
 
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, Incarnation};
 use peer_replication::job::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
@@ -81,8 +82,8 @@ pub struct RetryReport {
 impl RetryReport {
     /// Formats the last error on one line, as this peer's explanation of why the job is not running.
     pub fn text(&self) -> Redactable {
-        let code = self.error.code;
-        redactable!("{code} {}", self.error.text)
+        let code = self.error.code();
+        redactable!("{code} {}", self.error.text())
     }
 }
 
@@ -130,7 +131,7 @@ const BRIEF_ERROR_BYTES_MAX: usize = 200;
 impl TaskBrief {
     pub fn new(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;
-        let newest = newest.filter(|_| is_starting).map(|error| &error.text);
+        let newest = newest.filter(|_| is_starting).map(ErrorReport::text);
         Self {
             incarnation,
             epoch: status.epoch,
@@ -139,7 +140,12 @@ impl TaskBrief {
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
             rows_per_s: status.rows_per_s.max(0.0) as u64,
-            error: status.reason.as_ref().or(newest).map(|text| text.map(truncate)),
+            error: status
+                .reason
+                .as_ref()
+                .map(Diagnostic::one_line)
+                .or(newest)
+                .map(|text| text.map(truncate)),
             scope: status.scope.clone(),
             verify: status.details.verification.as_ref().map(|report| VerifyBrief {
                 differences: report.differences(),
@@ -185,7 +191,7 @@ mod tests {
         let reported: Vec<_> = merged
             .errors
             .iter()
-            .map(|e| (e.text.as_str(), e.times(), e.since(), e.at.as_str()))
+            .map(|e| (e.diagnostics.primary().found.as_str(), e.times(), e.since(), e.at.as_str()))
             .collect();
         assert_eq!(reported, [("other", 1, "3", "3"), ("no", 4, "1", "5")]);
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Generation, NodeId};
 use peer_replication::secret::SecretInventory;
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,7 @@ pub fn name_of(roster: &[Member], id: &NodeId) -> String {
 ///
 /// # Errors
 /// There is no direct link. The fix names peers that have one.
-pub fn require_link(roster: &[Member], id: &NodeId) -> Result<(), Fault> {
+pub fn require_link(roster: &[Member], id: &NodeId) -> Result<(), Diagnostic> {
     let own = roster.iter().find(|member| member.is_self && member.unreachable.contains(id));
     let (Some(own), Some(wanted)) = (own, find(roster, id)) else {
         return Ok(());
@@ -138,7 +138,7 @@ pub fn require_link(roster: &[Member], id: &NodeId) -> Result<(), Fault> {
     let linked = roster
         .iter()
         .filter(|member| member.is_live() && !member.is_cut_off_from(wanted));
-    Err(Fault::new(
+    Err(Diagnostic::new(
         ErrorCode::NoDirectLink,
         format!("peer {}", wanted.name),
         format!("{} has no direct link to that peer", own.name),
@@ -150,30 +150,9 @@ pub fn require_link(roster: &[Member], id: &NodeId) -> Result<(), Fault> {
     ))
 }
 
-/// Replaces the peer ids in `text` with peer names, which are easier to read.
-pub fn with_names(roster: &[Member], text: &str) -> String {
-    let is_in = |member: &&Member| !member.id.0.is_empty() && text.contains(&member.id.0);
-    let named = |text: String, member: &Member| text.replace(&member.id.0, &member.name);
-    roster.iter().filter(is_in).fold(text.to_owned(), named)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn replaces_peer_ids_with_names() {
-        let member = |id: &str, name: &str| Member {
-            id: NodeId(id.into()),
-            name: name.into(),
-            ..Member::default()
-        };
-        let roster = [member("4f2a", "sh-1"), member("77bc", "bj-1")];
-        assert_eq!(
-            with_names(&roster, "the source task at `4f2a` ended"),
-            "the source task at `sh-1` ended"
-        );
-    }
 
     #[test]
     fn missing_link_names_the_peers_that_can_run_the_command() {

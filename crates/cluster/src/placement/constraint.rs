@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use peer_replication::diagnostic::nearest_name::nearest;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::{AFFINITY_OPERATORS, Constraint, OPERATORS};
 use peer_replication::scope::pattern_cost;
 use regex::{Regex, RegexBuilder};
@@ -72,15 +72,15 @@ fn refusal(found: impl Into<String>, expected: impl Into<String>, fix: impl Into
 }
 
 /// Validates a newly submitted constraint, and returns all its faults.
-pub fn check(constraint: &Constraint) -> Vec<Fault> {
+pub fn check(constraint: &Constraint) -> Vec<Diagnostic> {
     let sides = [&constraint.attribute, &constraint.value];
-    let mut faults: Vec<Fault> = sides.into_iter().filter_map(|side| check_name(constraint, side)).collect();
+    let mut faults: Vec<Diagnostic> = sides.into_iter().filter_map(|side| check_name(constraint, side)).collect();
     faults.extend(compile(constraint).err());
     faults
 }
 
 /// Validates the condition of an affinity, and returns all its faults.
-pub fn check_affinity(constraint: &Constraint) -> Vec<Fault> {
+pub fn check_affinity(constraint: &Constraint) -> Vec<Diagnostic> {
     let mut faults = check(constraint);
     let operator = constraint.operator.as_str();
     if !AFFINITY_OPERATORS.contains(&operator) && OPERATORS.contains(&operator) {
@@ -96,7 +96,7 @@ pub fn check_affinity(constraint: &Constraint) -> Vec<Fault> {
 }
 
 /// Returns a fault if `side` is a variable with an invalid name; `None` for a valid variable or a literal.
-pub fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
+pub fn check_name(constraint: &Constraint, side: &str) -> Option<Diagnostic> {
     let name = side.strip_prefix("${")?.strip_suffix('}')?;
     let fix = attribute_name::check(name).err()?;
     Some(fault(
@@ -105,8 +105,8 @@ pub fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
     ))
 }
 
-fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Fault {
-    Fault::new(
+fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::InvalidConstraint,
         format!("`{}`", show(constraint)),
         found,
@@ -116,7 +116,7 @@ fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Fault {
 }
 
 /// Compiles a constraint, or returns its fault. Unknown attribute names are accepted, because a newer peer may publish them.
-pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
+pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Diagnostic> {
     let refuse = |refused: Refusal| fault(constraint, refused);
     let operator = constraint.operator.as_str();
     check_attribute(constraint).map_err(refuse)?;

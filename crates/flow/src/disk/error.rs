@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use peer_replication::diagnostic::{Disposition, ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use thiserror::Error;
 
 /// An error of the local store. Previously stored data is always left unchanged.
@@ -38,42 +38,40 @@ impl StoreError {
         Disposition::Fatal
     }
 
-    pub fn fault(&self) -> Fault {
+    pub fn diagnostic(&self) -> Diagnostic {
         match self {
-            Self::InUse { path } => Fault::new(
+            Self::InUse { path } => Diagnostic::new(
                 ErrorCode::DataDirLocked,
                 shown(path),
                 "another peer uses this data_dir",
                 "one process per data_dir",
                 "stop the other peer, or give this peer its own `data_dir`",
             ),
-            Self::Damaged { path, reason } => Fault::new(
+            Self::Damaged { path, reason } => Diagnostic::new(
                 ErrorCode::DataFileCorrupt,
                 shown(path),
                 format!("a damaged file: {reason}"),
                 "a peer database that passes its integrity check",
                 format!(
-                    "move the file away (mv {0} {0}.damaged) and restart the peer. The peer gets a new id and recovers its \
-                     jobs from the other peers; positions are stored in the target databases. If this is the only peer, submit \
-                     its jobs again",
+                    "move the file away (mv {0} {0}.damaged) and restart the peer, which recovers its jobs from the others; a single peer needs its jobs submitted again",
                     path.display()
                 ),
             ),
-            Self::UnknownFormat { path, found, expected } => Fault::new(
+            Self::UnknownFormat { path, found, expected } => Diagnostic::new(
                 ErrorCode::UnknownDataFormat,
                 shown(path),
                 format!("format {found}, written by another version of peer"),
                 format!("format {expected}"),
                 "run the version of peer that wrote the file, or use an empty `data_dir`",
             ),
-            Self::Io { operation, path, reason } => Fault::new(
+            Self::Io { operation, path, reason } => Diagnostic::new(
                 ErrorCode::DataDirUnusable,
                 shown(path),
                 format!("cannot {operation}: {reason}"),
                 "a directory that this user can write to",
                 "correct the owner and mode of the directory, or set another `data_dir`",
             ),
-            Self::Write { path, reason } => Fault::new(
+            Self::Write { path, reason } => Diagnostic::new(
                 ErrorCode::DataWriteFailed,
                 shown(path),
                 format!("cannot write: {reason}"),

@@ -1,7 +1,7 @@
 //! The checks of `peer check` that apply to the login at any kind of server.
 
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::job::database::{DatabaseSpec, Secret};
 use peer_schema::quote;
@@ -17,7 +17,7 @@ pub fn section(side: &str) -> &'static str {
 }
 
 /// Checks that the password is not written in the job itself, because every peer stores a copy of the job on disk.
-pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Finding {
+pub fn check_secret(spec: &JobSpec, endpoint: &DatabaseSpec, side: &str) -> Diagnostic {
     let object = format!("password for the {side}");
     let check = Check::new(ErrorCode::PasswordInJob, &object);
     let first_step = match spec.imported {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::job::database::{self, DatabaseSpec, Secret, TlsMode};
 use peer_replication::scope::AllowedSchemas;
@@ -145,13 +145,13 @@ impl UnusableSecret {
         }
     }
 
-    pub fn fault(&self) -> Fault {
-        Fault::new(
+    pub fn diagnostic(&self) -> Diagnostic {
+        Diagnostic::stating(
             self.reason.code(),
             format!("database {}", self.address),
             self.to_string(),
-            "",
             self.reason.fix(),
         )
+        .with_server(&self.address)
     }
 }

@@ -13,7 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use itertools::Itertools;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretInventory, SecretPolicy, SecretUse};
 use rustls::RootCertStore;
@@ -124,9 +124,8 @@ impl SecretError {
             Self::OtherSocketUser { allowed, .. } => format!("set user = {allowed:?} in the job, or use another secret"),
             Self::Missing { name, endpoint, .. } => {
                 format!(
-                    "if this peer should run the task, copy the secret's file from a peer in the same site, or run `peer secret set {name} --for {endpoint}` for a \
-                     source, or `peer secret set {name} --for {endpoint} --use write` for a target. If the account does not \
-                     exist yet, `peer grants FILE --apply` creates both the account and the secret"
+                    "on this peer's machine, run `peer secret set {name} --for {endpoint}` for a source, or \
+                     `peer secret set {name} --for {endpoint} --use write` for a target"
                 )
             }
             Self::NoMaskKey {
@@ -148,13 +147,13 @@ impl SecretError {
         }
     }
 
-    pub fn fault(&self, object: impl Into<String>) -> Fault {
+    pub fn fault(&self, object: impl Into<String>) -> Diagnostic {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
             Self::Forbidden { .. } | Self::OtherSocketUser { .. } | Self::NoMaskKey { .. } => "a secret that allows this use",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
-        Fault::new(self.code(), object, self.to_string(), expected, self.fix())
+        Diagnostic::new(self.code(), object, self.to_string(), expected, self.fix())
     }
 }
 

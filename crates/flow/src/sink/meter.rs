@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use peer_replication::apply::{CommitSizes, Group, GroupTables, RowByRowLog, WriterLimit};
-use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Epoch, NodeId, Seq};
 use peer_replication::job::{
     Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
@@ -78,7 +78,7 @@ struct State {
     target_wait: WaitClock,
     /// Time of the last progress: a commit, or an applied part of a large transaction.
     moved_at: Duration,
-    causes: BTreeMap<StallSource, Redactable>,
+    causes: BTreeMap<StallSource, Diagnostic>,
     is_resync_pending: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
@@ -151,17 +151,17 @@ impl SinkMeter {
         self.state.lock().status.source = Some(source);
     }
 
-    /// Records why the flow is stalled, with the error code if there is one. The source's next heartbeat clears it.
-    pub fn set_stalled(&self, source: Option<NodeId>, reason: Redactable, code: Option<ErrorCode>) {
+    /// Records why the flow is stalled. The source's next heartbeat clears it.
+    pub fn set_stalled(&self, source: Option<NodeId>, reason: Diagnostic) {
         let mut state = self.state.lock();
         state.status.source = source;
-        state.status.reason_code = code;
+
         state.status.reason = Some(reason);
         state.status.has_recovered = false;
     }
 
     /// Sets or clears the cause of a stall. Unlike a reason set by [`Self::set_stalled`], it is not cleared by heartbeats.
-    pub fn set_cause(&self, source: StallSource, cause: Option<Redactable>) {
+    pub fn set_cause(&self, source: StallSource, cause: Option<Diagnostic>) {
         let causes = &mut self.state.lock().causes;
         match cause {
             Some(cause) => causes.insert(source, cause),
@@ -198,7 +198,7 @@ impl SinkMeter {
         let state = &mut *self.state.lock();
         state.last_heartbeat = Some(now);
         state.source_now_us = source_now_us;
-        (state.status.reason, state.status.reason_code) = (None, None);
+        state.status.reason = None;
         state.status.read = executed.to_string();
         state.uncommitted = match state.uncommitted.take() {
             Some((known, since)) if !known.is_subset_of(&executed) => Some((known.subtract(&executed), since)),
@@ -407,7 +407,7 @@ impl SinkMeter {
         state.status.details.verification = self.feed.report();
         let mut status = state.status.clone();
         if let Some(cause) = state.cause(now) {
-            (status.reason, status.reason_code) = (Some(cause), None);
+            status.reason = Some(cause);
         }
         status.is_stalled = status.reason.is_some() || state.is_stalled(now);
         status.caught_up = status.phase == SinkPhase::Streaming
@@ -503,16 +503,18 @@ impl State {
         self.waits_since = self.lag.is_waiting().then_some(now);
     }
 
-    fn cause(&self, now: Duration) -> Option<Redactable> {
+    fn cause(&self, now: Duration) -> Option<Diagnostic> {
         let blocks_copy = |(_, since): &&(TransactionSet, Duration)| {
             self.status.phase == SinkPhase::Copying && now.saturating_sub(*since) >= BUSY_AFTER
         };
         self.causes.values().next().cloned().or_else(|| {
             let (gtids, _) = self.uncommitted.as_ref().filter(blocks_copy)?;
-            Some(
-                format!("the source has logged but not committed {gtids}; it may be waiting for a semisynchronous replica")
-                    .into(),
-            )
+            Some(Diagnostic::stating(
+                ErrorCode::WaitingForTransaction,
+                "source",
+                format!("the source has logged but not committed {gtids}; it may be waiting for a semisynchronous replica"),
+                "bring the source's semisynchronous replicas back",
+            ))
         })
     }
 
@@ -818,8 +820,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stall_reason_clears_on_heartbeat() {
         let meter = SinkMeter::default();
-        meter.set_stalled(None, "no peer may run the source task".into(), None);
-        assert_eq!(meter.status().reason.as_deref(), Some("no peer may run the source task"));
+        let reason = Diagnostic::stating(ErrorCode::NoPeerForDatabase, "source", "no peer may run the source task", "");
+        meter.set_stalled(None, reason.clone());
+        assert_eq!(meter.status().reason, Some(reason));
         meter.source(NodeId("a".into()));
         assert!(meter.status().reason.is_some(), "to be asked is not to serve");
         meter.heartbeat(set(5), 1_000_000);

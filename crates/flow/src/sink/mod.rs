@@ -12,6 +12,7 @@ mod verify_feed;
 use async_trait::async_trait;
 pub use live_limits::LiveLimits;
 pub use meter::{Committed, SinkMeter, StallSource};
+use peer_replication::diagnostic::Diagnostic;
 pub use series::task_label;
 pub use verify_feed::{Applied, VerifyFeed, VerifyFeeds};
 
@@ -19,7 +20,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use peer_replication::apply::TargetInspection;
-use peer_replication::check::finding::Finding;
 use peer_replication::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
 use peer_replication::job::skip::Skips;
 use peer_replication::job::{JobSpec, ResolveRequest, StartPoint};
@@ -48,7 +48,7 @@ pub trait Sink: Sized + Send {
     fn ownership(spec: &Self::Spec) -> Self::Ownership;
 
     /// Checks whether the target meets this job's requirements. Read-only.
-    async fn precheck(spec: &Self::Spec, job: &JobSpec) -> Result<Vec<Finding>, FlowError>;
+    async fn precheck(spec: &Self::Spec, job: &JobSpec) -> Result<Vec<Diagnostic>, FlowError>;
 
     /// Completes when this peer can no longer reach the target, or when the target's address has changed. It works independently
     /// of any operation that the sink is waiting for.

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::{DefinitionProgress, DurablePosition, ErrorReport, PreparedWait, SourcePhase};
 use peer_replication::scope::JobScope;
 use peer_replication::stream::{BinlogPosition, Item, Resumption, ResyncAnswer, TransactionSet};
@@ -15,6 +15,10 @@ pub type MinimalTables = HashSet<SchemaId>;
 
 /// A message from the stages of the source task to the sender. Messages are delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every value is an item, which a box would slow down"
+)]
 pub enum Outgoing {
     Item(Item),
     /// The prepared XA transactions, sent when they change. `None` if none are left.
@@ -30,7 +34,7 @@ impl Outgoing {
         match self {
             Self::Item(item) => item_bytes(item),
             Self::Prepared(_) => 512,
-            Self::Failed(report) => 64 + report.text.reveal().len() + report.fix.reveal().len(),
+            Self::Failed(report) => 64 + report.text().reveal().len(),
         }
     }
 }
@@ -58,7 +62,7 @@ pub struct SourceHeartbeat {
     /// The source server's clock, in microseconds since 1970.
     pub source_now_us: u64,
     /// Why the polled server might not be the job's current source; `None` if there is no reason to doubt it.
-    pub doubt: Option<Redactable>,
+    pub doubt: Option<Diagnostic>,
 }
 
 /// The stage's position, published at each heartbeat.

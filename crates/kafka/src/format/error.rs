@@ -1,5 +1,6 @@
 //! Errors in encoding rows as records, with advice for the operator. No error contains row values.
 
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_schema::sql::name::TableName;
 
 /// A permanent encoding error. The caller must discard the encoder and the records of the open transaction.
@@ -54,31 +55,27 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    pub(crate) fn fix(&self) -> String {
+    pub(crate) fn fix(&self) -> Action {
         match self {
-            Self::TopicName { .. } => "change `topic_prefix` or `topic` in [sink]".into(),
-            Self::TopicCollision { .. } => "rename a table with `to` in [[tables]], or change `topic` in [sink]".into(),
-            Self::UnknownColumn { option, .. } => {
-                format!("correct `{option}` in [sink]; use the column names as they appear in the records, and no commit time")
+            Self::TopicName { .. } => Action::edit_job("change `topic_prefix` or `topic` in [sink]"),
+            Self::TopicCollision { .. } => {
+                Action::edit_job("rename one of the tables with `to` in [[tables]], using only ASCII letters and digits")
             }
-            Self::KeylessShard { .. } => "add a primary key on the source, or give each shard its own topic".into(),
-            Self::FieldCollision { .. } => {
-                "rename one of the columns with `to.columns` in [[tables]], or remove `names` from [sink.debezium]".into()
-            }
-            Self::Charset { .. } => "convert the column to utf8mb4, or omit it from `columns` in [[tables]]".into(),
-            Self::LossyMode { .. } => {
-                "set `time = \"microseconds\"` in [sink.debezium], or accept the loss with `lossy_times = true`".into()
-            }
+            Self::UnknownColumn { option, .. } => Action::edit_job(format!(
+                "correct `{option}` in [sink]; use the column names as they appear in the records, and no commit time"
+            )),
+            Self::KeylessShard { .. } => Action::edit_job("give each shard its own topic"),
+            Self::FieldCollision { .. } => Action::edit_job("rename one of the columns with `to.columns` in [[tables]]"),
+            Self::Charset { .. } => Action::edit_job("omit the column from `columns` in [[tables]]"),
+            Self::LossyMode { .. } => Action::edit_job("set `time = \"microseconds\"` in [sink.debezium]"),
             Self::PartialImage { .. } => {
-                "set binlog_row_image=FULL and binlog_row_value_options='' on the source, then skip the transaction with `peer \
-                 skip` and copy the table again with `peer resync`"
-                    .into()
+                Action::manual("set binlog_row_image=FULL and binlog_row_value_options='' on the source")
+                    .then(Remedy::Skip)
+                    .note("Afterwards, resynchronize the tables that it changed.")
             }
             Self::TooLarge { topic, .. } => {
-                format!(
-                    "raise `max.message.bytes` of topic `{topic}`, or set `oversized` in [sink] to `skeleton` or `truncate`. \
-                    A limit above 15 MiB must also be set in `topics.config`"
-                )
+                format!("raise `max.message.bytes` of topic `{topic}`; a limit above 15 MiB must also be set in `topics.config`")
+                    .into()
             }
             Self::DamagedRow { .. } => {
                 "remove the table from the job and add it again; if the error persists, report it as a bug".into()

@@ -6,7 +6,7 @@
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change::mismatch_reason;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::scope::TableSelector;
 use peer_replication::stream::{CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, ScopeChange, key_differs};
 use peer_schema::definition::{Circumstances, TableChange, row_risk};
@@ -17,7 +17,11 @@ use peer_schema::table::{TableSchema, reshape};
 ///
 /// # Errors
 /// The rule for the new name of a table does not match its columns.
-pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &TableSelector) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
+pub(crate) fn after_ddl(
+    before: &Progress,
+    ddl: &Ddl,
+    wanted: &TableSelector,
+) -> Result<(Progress, Vec<TableName>), Vec<Diagnostic>> {
     let mut outcome = DdlOutcome::begin(before, ddl, wanted);
     let mut copied = Vec::new();
     for step in &ddl.steps {
@@ -88,7 +92,7 @@ fn apply(
     outcome: &mut DdlOutcome,
     before: &Progress,
     wanted: &TableSelector,
-) -> Result<Vec<TableName>, Vec<Fault>> {
+) -> Result<Vec<TableName>, Vec<Diagnostic>> {
     let defined = ddl.resolved_table().cloned();
     let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
     let mut copied = Vec::new();

@@ -127,12 +127,12 @@ impl<'a> LockedDecision<'a> {
     pub(super) async fn block_writes(mut self) -> Result<Option<bool>, Error> {
         self.apply_unlogged(self.server.block_writes(self.terms)).await?;
         if self.terms.holds_writes && self.server.decision().is_none() && self.server.row.before.is_none() {
-            return Err(Error::Unsuitable {
-                object: self.session.address().to_owned(),
-                found: "a failover or another switch has made the source read-only since it was checked".into(),
-                expected: String::new(),
-                fix: "find out which server accepts writes, and run the switch again".into(),
-            });
+            return Err(Error::unsuitable(
+                self.session.address().to_owned(),
+                "a failover or another switch has made the source read-only since it was checked",
+                String::new(),
+                "find out which server accepts writes, and run the switch again",
+            ));
         }
         if self.terms.uses_offline_mode && self.server.decision().is_none() {
             self.await_disconnects().await?;
@@ -287,12 +287,12 @@ impl<'a> LockedDecision<'a> {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(Error::Unsuitable {
-                    object: self.session.address().to_owned(),
-                    found: "statements still running in offline_mode".into(),
-                    expected: "no application sessions".into(),
-                    fix: "kill these sessions (see SHOW PROCESSLIST), and run the switch again".into(),
-                });
+                return Err(Error::unsuitable(
+                    self.session.address().to_owned(),
+                    "statements still running in offline_mode",
+                    "no application sessions",
+                    "kill these sessions (see SHOW PROCESSLIST), and run the switch again",
+                ));
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -6,6 +6,7 @@
 use std::fmt;
 
 use itertools::Itertools;
+use peer_replication::diagnostic::Action;
 use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::definition::{DdlSession, Family, IndexKind, ServerVersion, SqlCollation, sql_mode};
 use peer_schema::quote;
@@ -138,11 +139,11 @@ impl Flavor {
     }
 
     /// Returns instructions for an operator to set a global variable so that the value survives a restart.
-    pub(crate) fn advice(self, name: &str, value: impl fmt::Display) -> String {
+    pub(crate) fn advice(self, name: &str, value: impl fmt::Display) -> Action {
         match self.hosting.advice(name, &value.to_string()) {
-            Some(advice) => advice,
-            None if self.can_persist() => format!("SET PERSIST {name} = {value}"),
-            None => format!("SET GLOBAL {name} = {value} /* and in my.cnf */"),
+            Some(advice) => Action::manual(advice),
+            None if self.can_persist() => Action::sql(format!("SET PERSIST {name} = {value}")),
+            None => Action::sql(format!("SET GLOBAL {name} = {value} /* and in my.cnf */")),
         }
     }
 
@@ -466,7 +467,13 @@ mod tests {
 
     #[test]
     fn advice_matches_server_flavor() {
-        let advice = |version, hosting| Flavor::new(version).unwrap().hosted(hosting).advice("binlog_format", "'ROW'");
+        let advice = |version, hosting| {
+            Flavor::new(version)
+                .unwrap()
+                .hosted(hosting)
+                .advice("binlog_format", "'ROW'")
+                .sentence()
+        };
         assert_eq!(advice("8.4.2", Hosting::SelfManaged), "SET PERSIST binlog_format = 'ROW'");
         assert!(advice("5.7.44", Hosting::SelfManaged).starts_with("SET GLOBAL binlog_format = 'ROW'"));
         assert!(advice("8.0.32", Hosting::Aurora).contains("binlog_format to ROW in the DB cluster parameter group"));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use peer_replication::check::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use peer_replication::cutover::{Inventory, ItemKind, UNLISTED};
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
@@ -57,7 +57,7 @@ pub struct CopyNeeds<'a> {
 #[derive(Clone, Debug)]
 pub struct MissingPrivileges {
     /// Has the `GRANT` statements for both servers.
-    pub fault: Fault,
+    pub fault: Diagnostic,
     /// `false` if the copy can be complete without them, by not using the binary log.
     pub are_required: bool,
     /// The checks whose findings would only repeat a part of `fault`.
@@ -177,7 +177,7 @@ impl CopyNeeds<'_> {
             "the source's account lacks the privileges to use the binary log"
         };
         Ok(Some(MissingPrivileges {
-            fault: Fault::new(ErrorCode::MissingPrivilege, "privileges", found, "", instructions.join("\n")),
+            fault: Diagnostic::new(ErrorCode::MissingPrivilege, "privileges", found, "", instructions.join("\n")),
             are_required: lacks_basics || self.needs_binlog,
             covered_checks,
         }))

@@ -3,10 +3,9 @@
 use futures_util::future::BoxFuture;
 use itertools::Itertools;
 use peer_flow::login::checks::{is_loopback, section};
-use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{BINLOG_PRIVILEGES, ConnectFailure, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Severity};
 use peer_replication::job::JobSpec;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::redactable;
@@ -23,21 +22,24 @@ use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
 
 /// Connects to the database. On failure, adds a finding and returns `None`.
-pub(crate) async fn connect_checked(endpoint: &Database, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
+pub(crate) async fn connect_checked(endpoint: &Database, side: &str, findings: &mut Vec<Diagnostic>) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
     let check = Check::new(ErrorCode::DatabaseLogin, &object);
     let session = match Session::connect(endpoint).await {
         Ok(session) => session,
-        Err(Error::Unsuitable { found, .. }) => {
+        Err(Error::Unsuitable(refusal)) => {
             findings.push(check.ok("the server responds"));
-            findings.push(unsupported(side, &found));
+            findings.push(unsupported(side, &refusal.found));
             return None;
         }
         Err(error) => {
             let expected = format!("a login as `{}`", endpoint.user);
-            let found = error.message();
-            let fix = error.fix();
-            findings.push(check.fail(found, expected, fix));
+            findings.push(Diagnostic {
+                code: ErrorCode::DatabaseLogin,
+                object: object.clone(),
+                expected,
+                ..error.diagnostic()
+            });
             return None;
         }
     };
@@ -61,13 +63,13 @@ pub fn probe(endpoint: &Database) -> BoxFuture<'_, Option<ConnectFailure>> {
 /// Converts an error into the form that is reported to other peers.
 pub fn connect_failure(error: &Error) -> ConnectFailure {
     ConnectFailure {
-        fault: error.fault(),
+        fault: error.diagnostic(),
         is_refused: error.disposition() == Disposition::Fatal || error.code().is_fixable_on_server(),
     }
 }
 
 /// Checks that the connection is encrypted or local to this machine.
-pub(crate) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
+pub(crate) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Diagnostic, Error> {
     let object = format!("connection to the {side}");
     let check = Check::new(ErrorCode::UnencryptedConnection, &object);
     let status = session
@@ -93,7 +95,7 @@ pub(crate) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, si
 
 /// Checks that the server's identity is verified. An unverified server is not sent the actual password, so logins fail as soon as
 /// the server asks for it, which happens after each restart. Returns `None` if no password is in use.
-pub(crate) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
+pub(crate) fn check_identity(session: &Session, side: &str) -> Option<Diagnostic> {
     let object = format!("identity of the {side}");
     let check = Check::new(ErrorCode::ServerIdentity, &object);
     Some(match session.identity()? {
@@ -108,7 +110,7 @@ pub(crate) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
 }
 
 /// Reports the server's version and its managed service, if any. Later findings phrase their fixes for that service.
-pub(crate) async fn check_version(side: &str, session: &mut Session) -> Result<Finding, Error> {
+pub(crate) async fn check_version(side: &str, session: &mut Session) -> Result<Diagnostic, Error> {
     session.detect_hosting().await?;
     let found = match session.flavor().hosting() {
         Hosting::SelfManaged => session.version().to_owned(),
@@ -122,18 +124,18 @@ pub(crate) async fn check_version(side: &str, session: &mut Session) -> Result<F
     Ok(check.warn(
         format!("{found}, which is newer than the servers that peer was tested with"),
         format!("at most {NEWEST_TESTED}"),
-        "upgrade peer if there is a newer release; compare the tables with `peer verify JOB`",
+        "upgrade peer if there is a newer release",
     ))
 }
 
-fn unsupported(side: &str, version: &str) -> Finding {
+fn unsupported(side: &str, version: &str) -> Diagnostic {
     let fix = "upgrade the server; or replicate it to a server of a supported version, and point the job at that replica";
     Check::new(ErrorCode::ServerVersion, &format!("version of {side}")).fail(version, SUPPORTED, fix)
 }
 
 /// Checks that the account may read the binlog. If XA is used, also checks that the account may list prepared transactions,
 /// because a copy would otherwise miss their rows.
-pub(crate) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
+pub(crate) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Diagnostic {
     let object = format!("privileges of `{}` on the source", endpoint.user);
     let check = Check::new(ErrorCode::SourcePrivileges, &object);
     let of_xa = is_xa_used.then_some("XA_RECOVER_ADMIN");
@@ -152,7 +154,7 @@ pub(crate) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_
 }
 
 /// Checks that the account can read the current binlog position.
-pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Finding {
+pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Diagnostic {
     let check = Check::new(ErrorCode::BinlogPosition, "binlog position of the source");
     match binlog_end(session).await {
         Ok(end) => check.ok(format!("{}:{}", end.file, end.offset)),
@@ -161,7 +163,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
 }
 
 /// Checks the account's privileges on a target schema. `tables` are the job's tables in that schema.
-pub(crate) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
+pub(crate) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Diagnostic {
     let endpoint = spec.sink.endpoint();
     let object = format!("privileges of `{}` on schema `{schema}` of the target", endpoint.user);
     let check = Check::new(ErrorCode::TargetPrivileges, &object);
@@ -190,28 +192,28 @@ pub(crate) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&Tabl
 }
 
 /// Returns the finding for a check that is inconclusive, because a missing privilege may hide objects from the account.
-pub(crate) fn inconclusive(check: Check<'_>, severity: Severity, hidden: &str, fix: String) -> Finding {
+pub(crate) fn inconclusive(check: Check<'_>, severity: Severity, hidden: &str, fix: Action) -> Diagnostic {
     let expected = format!("the privilege to see {hidden}");
     check.finding(severity, "not visible to this account", expected, fix)
 }
 
 /// Returns the `GRANT` statement that gives the session's account the missing privileges.
-pub(crate) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
+pub(crate) fn grant(privileges: &str, on: &str, grants: &Grants) -> Action {
     let privileges = privileges.split(", ").map(|privilege| grants.name_of(privilege)).join(", ");
-    format!("GRANT {privileges} ON {on} TO {}", grants.account())
+    Action::sql(format!("GRANT {privileges} ON {on} TO {}", grants.account()))
 }
 
 /// Converts the error of a refused statement into a finding.
-pub(crate) fn refused(check: Check<'_>, error: &Error, fix: impl Into<Redactable>) -> Finding {
+pub(crate) fn refused(check: Check<'_>, error: &Error, fix: impl Into<Action>) -> Diagnostic {
     let (found, expected) = match error {
-        Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
+        Error::Unsuitable(refusal) => (refusal.found.clone(), refusal.expected.clone()),
         other => (other.message(), "a successful response".to_owned()),
     };
     check.fail(found, expected, fix)
 }
 
 /// Handles the outcome of a check that needs extra privileges: a refusal by the server becomes a warning instead of an error.
-pub(super) fn tolerate_denied(check: Check<'_>, outcome: Result<Vec<Finding>, Error>) -> Result<Vec<Finding>, Error> {
+pub(super) fn tolerate_denied(check: Check<'_>, outcome: Result<Vec<Diagnostic>, Error>) -> Result<Vec<Diagnostic>, Error> {
     match outcome {
         Err(error) if error.disposition() == Disposition::Fatal => Ok(vec![check.warn(
             redactable!("the check could not be run: {}", error.message()),

@@ -1,8 +1,8 @@
 //! Reads a server's connection limits for `peer check`. `peer_replication::check::connections` judges them.
 
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{ConnectionBudget, OtherJobs, Shortage};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 
 use crate::activity;
 use crate::error::Error;
@@ -16,7 +16,7 @@ pub(crate) async fn check(
     role: &str,
     user: &str,
     other_jobs: OtherJobs,
-) -> Result<Finding, Error> {
+) -> Result<Diagnostic, Error> {
     // The session value of `max_user_connections` is the account's own limit, if it has one. MariaDB's may be negative.
     let limits = session.first::<(u64, i64)>("SELECT @@GLOBAL.max_connections, @@max_user_connections");
     let (max_connections, account_limit) = limits.await?.unwrap_or_default();
@@ -50,7 +50,7 @@ pub(crate) async fn check(
                 budget.needed_by_account()
             ),
             expected,
-            format!("ALTER USER {} WITH MAX_USER_CONNECTIONS {enough}", grants.account()),
+            Action::sql(format!("ALTER USER {} WITH MAX_USER_CONNECTIONS {enough}", grants.account())),
         ),
     })
 }

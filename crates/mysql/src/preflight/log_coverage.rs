@@ -1,8 +1,8 @@
 //! Reads the settings that keep changes out of a source's binary log. `peer_replication::check::log_coverage` judges them.
 
 use mysql_async::Row;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{LogSettings, SchemaFilter};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::JobSpec;
 
 use crate::error::Error;
@@ -35,7 +35,7 @@ impl LogCoverage {
     }
 
     /// Returns the findings for `peer check`.
-    pub(super) fn findings(&self, spec: &JobSpec) -> Vec<Finding> {
+    pub(super) fn findings(&self, spec: &JobSpec) -> Vec<Diagnostic> {
         let Some(settings) = &self.settings else { return Vec::new() };
         let mut schemas = self.schemas.clone();
         if !schemas.is_empty() {
@@ -52,7 +52,7 @@ impl LogCoverage {
             .findings(spec)
             .into_iter()
             .find(|finding| finding.severity == Severity::Fail);
-        failed.map_or(Ok(()), |finding| Err(Error::refused(finding.fault())))
+        failed.map_or(Ok(()), |finding| Err(Error::refused(finding.clone())))
     }
 }
 
@@ -64,11 +64,13 @@ pub(crate) async fn require(session: &mut Session, spec: &JobSpec) -> Result<(),
 async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings, Error> {
     // With binlog_error_action = IGNORE_ERROR a server stops logging after a write error, and this row disappears.
     let status = session.first::<Row>(session.flavor().binlog_status()).await?;
-    let status = status.ok_or_else(|| Error::Unsuitable {
-        object: session.address().to_owned(),
-        found: "no open binary log".into(),
-        expected: "a server that logs its changes".into(),
-        fix: "start the server with log_bin; if logging stopped unexpectedly, check the server's error log".into(),
+    let status = status.ok_or_else(|| {
+        Error::unsuitable(
+            session.address().to_owned(),
+            "no open binary log",
+            "a server that logs its changes",
+            "start the server with log_bin; if logging stopped unexpectedly, check the server's error log",
+        )
     })?;
     let sql = "SELECT @@GLOBAL.lower_case_table_names > 0, @@GLOBAL.log_slave_updates, @@GLOBAL.read_only";
     let (ignores_case, logs_updates, is_read_only) = session.first::<(bool, bool, bool)>(sql).await?.unwrap_or_default();

@@ -21,8 +21,8 @@ mod standbys;
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
-use peer_replication::check::finding::{Finding, Severity};
 use peer_replication::check::{CheckReport, CheckRequest, ClockReading, OnMissingTables, SourceFacts, TableFacts};
+use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
@@ -68,7 +68,7 @@ pub fn check_source<'a>(
         let endpoint = &match ReplicaSet::of(connector, &spec.source).choose().await {
             Ok(endpoint) => endpoint,
             Err(error) => {
-                findings.push(Finding::from_fault(error.fault()));
+                findings.push(error.diagnostic());
                 return Ok(report);
             }
         };
@@ -123,14 +123,14 @@ pub fn check_source<'a>(
 ///
 /// # Errors
 /// Same as `check_source`.
-pub(crate) async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_source(session: &mut Session, spec: &JobSpec) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     check_source_basics(session, spec, OnMissingTables::Warn, &mut findings).await?;
     Ok(findings)
 }
 
 /// Like `precheck_source`, but does not read the definitions of the tables.
-pub(crate) async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_source_server(session: &mut Session, spec: &JobSpec) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let grants = check_source_server(session, spec, &mut findings).await?;
     selection::check(session, spec, &grants, OnMissingTables::Warn, &mut findings).await?;
@@ -141,7 +141,7 @@ async fn check_source_basics(
     session: &mut Session,
     spec: &JobSpec,
     on_missing: OnMissingTables,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<(Grants, ReadableTables), Error> {
     let grants = check_source_server(session, spec, findings).await?;
     let chosen = selection::check(session, spec, &grants, on_missing, findings).await?;
@@ -150,7 +150,7 @@ async fn check_source_basics(
     Ok((grants, tables))
 }
 
-async fn check_source_server(session: &mut Session, spec: &JobSpec, findings: &mut Vec<Finding>) -> Result<Grants, Error> {
+async fn check_source_server(session: &mut Session, spec: &JobSpec, findings: &mut Vec<Diagnostic>) -> Result<Grants, Error> {
     findings.push(access::check_version("source", session).await?);
     let grants = Grants::read(session).await?;
     if !session.ignores_binlog() {
@@ -171,7 +171,7 @@ async fn binlog_details(
     session: &mut Session,
     spec: &JobSpec,
     tables: &[TableName],
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<(), Error> {
     findings.push(settings::check_checksum(session).await?);
     findings.push(source_server::check_server_id(session).await?);
@@ -187,7 +187,7 @@ async fn source_details(
     spec: &JobSpec,
     found: &ReadableTables,
     grants: &Grants,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<(), Error> {
     let tables = &found.chosen;
     if spec.sink.executes_ddl() {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peer_replication::apply::concurrent::is_newest_column;
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{ServerFacts, SourceFacts, TableFacts};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use peer_replication::job::{JobSpec, MysqlSink};
 use peer_schema::printable::abbreviated_list;
 use peer_schema::quote;
@@ -45,7 +45,7 @@ pub(crate) async fn check(
     spec: &JobSpec,
     sink: &MysqlSink,
     source: &SourceFacts,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<Vec<Diagnostic>, Error> {
     let target = facts(session).await?;
     let flavor = session.flavor();
     let mut findings = vec![
@@ -67,7 +67,7 @@ pub(crate) async fn check(
 
 /// Fails if source and target are the same server, where every change would loop. The caller must have connected to both servers
 /// to obtain their UUIDs.
-pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
+pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Diagnostic {
     let check = Check::new(ErrorCode::SameServer, "source and target");
     if source_uuid == target_uuid {
         let found = format!("the same server, {source_uuid}");
@@ -77,7 +77,7 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
 }
 
 /// Fails if source and target have the same address. `check_pair` detects one server under two different addresses.
-pub(crate) fn check_endpoints(spec: &JobSpec) -> Finding {
+pub(crate) fn check_endpoints(spec: &JobSpec) -> Diagnostic {
     let source = &spec.source.endpoint;
     let target = spec.sink.endpoint();
     let check = Check::new(ErrorCode::SameAddress, "endpoints of source and target");
@@ -88,7 +88,7 @@ pub(crate) fn check_endpoints(spec: &JobSpec) -> Finding {
     check.ok("two different addresses")
 }
 
-fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Finding {
+fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Diagnostic {
     let check = Check::new(ErrorCode::DuplicateServerId, "server_id of source and target");
     if source.id != target.id {
         return check.ok(format!("{} and {}", source.id, target.id));
@@ -96,15 +96,12 @@ fn check_ids(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Find
     check.warn(
         format!("both {}", source.id),
         "different values, because if one server ever replicates from the other, the replica skips events with its own server_id",
-        format!(
-            "{}; -- on the target",
-            flavor.advice("server_id", target.id % 4_294_967_295 + 1)
-        ),
+        flavor.advice("server_id", target.id % 4_294_967_295 + 1).on(Side::Target),
     )
 }
 
 /// Warns if two writable sites may generate the same auto-increment key for different rows.
-fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Finding> {
+fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Diagnostic> {
     let (source_step, source_offset) = source.server.auto_increment?;
     let (target_step, target_offset) = target.auto_increment?;
     // The server ignores an offset that is larger than the increment.
@@ -118,15 +115,15 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
         Check::new(ErrorCode::KeyCollisionRisk, "auto_increment of source and target").warn(
             found,
             "the same increment and different offsets: otherwise both sites may generate the same key for different rows",
-            "SET PERSIST auto_increment_increment = 2, auto_increment_offset = 1; -- on the first site; use offset 2 on the \
-             second site",
+            Action::sql("SET PERSIST auto_increment_increment = 2, auto_increment_offset = 1")
+                .note("Use offset 2 at the second site."),
         )
     })
 }
 
 /// Warns about tables for which the job's conflict policy cannot resolve conflicts between the two sites in the way the user
 /// would expect.
-fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
+fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Diagnostic> {
     let warning = |object: &str, concerns: &dyn Fn(&TableFacts) -> bool, expected: &str, fix: &str| {
         let names: Vec<String> = source
             .tables
@@ -171,7 +168,7 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
-fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
+fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Diagnostic {
     let check = Check::new(ErrorCode::TargetOlderThanSource, "versions of source and target");
     let flavors = Flavor::new(&target.version).zip(Flavor::new(&source.version));
     if !flavors.is_some_and(|(target, source)| target.is_older_than(source)) {
@@ -184,7 +181,7 @@ fn check_version_order(source: &ServerFacts, target: &ServerFacts) -> Finding {
     )
 }
 
-fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Finding {
+fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> Diagnostic {
     let check = Check::new(ErrorCode::TargetPacketSize, "max_allowed_packet of the target");
     if target.max_allowed_packet >= source.max_allowed_packet {
         return check.ok(target.max_allowed_packet.to_string());
@@ -200,7 +197,7 @@ fn check_packets(source: &ServerFacts, target: &ServerFacts, flavor: Flavor) -> 
 }
 
 /// Checks `lower_case_table_names`, because a case-insensitive target may map two source tables to the same name.
-fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
+fn check_names(source: &SourceFacts, target: &ServerFacts) -> Diagnostic {
     let check = Check::new(ErrorCode::NameCaseMismatch, "lower_case_table_names of source and target");
     let here = source.server.lower_case_table_names;
     let there = target.lower_case_table_names;
@@ -236,7 +233,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
 }
 
 /// Checks that the target supports all collations that the tables use.
-async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result<Finding, Error> {
+async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::MissingCollation, "collations of the tables");
     let mut needed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for table in &source.tables {
@@ -273,13 +270,13 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
     Ok(check.fail(
         format!("the target does not support {}", list(&texts)),
         "collations that both servers support",
-        format!("{}; -- on the source; or upgrade the target", fix.join("; ")),
+        fix.into_iter().map(Action::sql).collect::<Action>().on(Side::Source),
     ))
 }
 
 /// Compares the default collations of the schemas, which tables created later inherit. A target schema that already has
 /// tables keeps its default, because somebody may have chosen it deliberately.
-async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Finding, Error> {
+async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::SchemaCollation, "default collations of the schemas");
     let flavor = session.flavor();
     let sql = "SELECT s.SCHEMA_NAME, s.DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA AS s \
@@ -306,14 +303,14 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
     Ok(check.warn(
         list(&found),
         format!("the same as on the source, {}", list(&expected)),
-        format!("{}; -- on the target", fix.join("; ")),
+        fix.into_iter().map(Action::sql).collect::<Action>().on(Side::Target),
     ))
 }
 
 /// Checks that the target knows the source's time zone, because time-dependent schema changes are applied in the time zone of
 /// their original session. For `SYSTEM` and for zones with a constant offset, the offset alone is enough. A named zone with
 /// daylight saving time must be known to the target.
-async fn check_zone(session: &mut Session, source: &ServerFacts, target: &ServerFacts) -> Result<Finding, Error> {
+async fn check_zone(session: &mut Session, source: &ServerFacts, target: &ServerFacts) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::TargetTimeZone, "time_zone of source and target");
     let zone = &source.time_zone;
     let found = format!(
@@ -343,7 +340,7 @@ fn offset(minutes: i64) -> String {
 #[cfg(test)]
 mod tests {
     use peer_replication::check::TableFacts;
-    use peer_replication::check::finding::Severity;
+    use peer_replication::diagnostic::Severity;
     use peer_schema::sql::name::TableName;
 
     use super::*;

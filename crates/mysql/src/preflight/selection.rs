@@ -3,10 +3,10 @@
 //! A suggestion names only what the job's account can see and its secret allows, which `peer plan` would show too.
 
 use itertools::Itertools;
-use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{GrantScope, NARROW_PATTERN_FIX, OnMissingTables, pattern_scopes};
 use peer_replication::diagnostic::nearest_name::nearest;
-use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Severity};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_replication::scope::selection::{SYSTEM_SCHEMAS, unused_rules};
 use peer_replication::scope::{NamePattern, SelectedTable, TablePattern};
@@ -28,7 +28,7 @@ pub(super) async fn check(
     spec: &JobSpec,
     grants: &Grants,
     on_missing: OnMissingTables,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<Vec<SelectedTable>, Error> {
     let mut selected = tables::chosen(session, spec).await?;
     if selected.is_err() && spec.source.start == StartPoint::SnapshotOnly {
@@ -39,8 +39,8 @@ pub(super) async fn check(
     }
     let chosen = match selected {
         Ok(chosen) => chosen,
-        Err(Faults(faults)) => {
-            findings.extend(faults.into_iter().map(Finding::from_fault));
+        Err(Diagnostics(faults)) => {
+            findings.extend(faults);
             return Ok(Vec::new());
         }
     };
@@ -85,7 +85,7 @@ impl UnmatchedRule {
         })
     }
 
-    fn finding(&self, spec: &JobSpec, grants: &Grants, is_refused: bool) -> Finding {
+    fn finding(&self, spec: &JobSpec, grants: &Grants, is_refused: bool) -> Diagnostic {
         let object = format!("tables {} of the source", self.pattern);
         let check = Check::new(ErrorCode::NoTableSelected, &object);
         let suggestion = self.similar.as_ref().map(|name| format!("did you mean `{name}`?"));
@@ -139,19 +139,18 @@ pub(super) async fn suggest_table(session: &mut Session, name: &TableName) -> Re
 }
 
 /// Reports missing privileges that may hide tables from the job's patterns.
-pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
+pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Diagnostic> {
     let hidden = pattern_scopes(spec)
         .into_iter()
         .filter(|scope| !grants.has_scope("SELECT", &scope.to_string()));
     let fix = |scope: GrantScope| {
         if scope.includes_system_schema() {
-            format!("-- {NARROW_PATTERN_FIX}")
+            Action::manual(NARROW_PATTERN_FIX)
         } else {
             grant("SELECT", &scope.to_string(), grants)
         }
     };
-    // The comment comes last, so that it hides no statement.
-    let mut fixes: Vec<String> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
+    let mut fixes: Vec<Action> = hidden.sorted_by_key(GrantScope::includes_system_schema).map(fix).collect();
     fixes.dedup();
     let hidden = "every table that the job's patterns may match, because tables that the account cannot see are silently skipped";
     (!fixes.is_empty()).then(|| {
@@ -159,7 +158,7 @@ pub(super) fn check_visibility(spec: &JobSpec, grants: &Grants) -> Option<Findin
             Check::new(ErrorCode::InvisibleTables, "tables matching the job's patterns"),
             Severity::Warn,
             hidden,
-            fixes.join("; "),
+            Action::from_iter(fixes),
         )
     })
 }

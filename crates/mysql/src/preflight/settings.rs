@@ -1,8 +1,8 @@
 //! Checks the source variables that determine what the binary log contains. Each finding includes the statement that corrects the
 //! variable.
 
-use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
 use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::stream::PositionForm;
 
@@ -55,7 +55,7 @@ const FULL_ROW_IMAGE: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_r
 const CHECKSUM: Setting = recommended(ErrorCode::BinlogChecksum, "binlog_checksum", "CRC32");
 
 /// Checks the settings that a job cannot start without.
-pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<Diagnostic>, Error> {
     let form = positions::preferred_form(session).await?;
     let mut findings = vec![check_gtid_features(spec, session.flavor(), form)];
     let of_sink: &[Setting] = match spec.sink.kind {
@@ -72,7 +72,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<Vec<F
 
 /// MariaDB 12.3 can store its binary log in a storage engine, where events have no file offsets. `engine` is `None` if the server
 /// lacks the variable, and empty for ordinary files.
-fn check_storage(engine: Option<String>) -> Option<Finding> {
+fn check_storage(engine: Option<String>) -> Option<Diagnostic> {
     Some(Check::new(ErrorCode::BinlogFormat, "binlog_storage_engine").fail(
         engine.filter(|engine| !engine.is_empty())?,
         "none, because peer reads only the traditional binary log format",
@@ -81,11 +81,11 @@ fn check_storage(engine: Option<String>) -> Option<Finding> {
 }
 
 /// Checks that binlog checksums are enabled.
-pub(super) async fn check_checksum(session: &mut Session) -> Result<Finding, Error> {
+pub(super) async fn check_checksum(session: &mut Session) -> Result<Diagnostic, Error> {
     check_setting(session, &CHECKSUM).await
 }
 
-async fn check_setting(session: &mut Session, setting: &Setting) -> Result<Finding, Error> {
+async fn check_setting(session: &mut Session, setting: &Setting) -> Result<Diagnostic, Error> {
     let Setting { id, name, expected, .. } = *setting;
     let check = Check::new(id, name);
     // If the server lacks the variable, it behaves as if the variable had the expected value. That value was the default when the
@@ -101,39 +101,38 @@ async fn check_setting(session: &mut Session, setting: &Setting) -> Result<Findi
     Ok(check.finding(setting.severity, found, expected, fix))
 }
 
-fn fix(setting: &Setting, flavor: Flavor) -> String {
+fn fix(setting: &Setting, flavor: Flavor) -> Action {
     let Setting { name, expected, .. } = *setting;
     match name {
         "log_bin" => enable_binlog(flavor),
         "binlog_checksum" | "binlog_order_commits" => flavor.advice(name, expected),
-        _ => format!(
-            "{}; -- then let the clients reconnect",
-            flavor.advice(name, format!("'{expected}'"))
-        ),
+        _ => flavor
+            .advice(name, format!("'{expected}'"))
+            .note("Clients must reconnect for this to take effect."),
     }
 }
 
-pub(crate) fn enable_binlog(flavor: Flavor) -> String {
+pub(crate) fn enable_binlog(flavor: Flavor) -> Action {
     match flavor.hosting() {
-        Hosting::SelfManaged => "start the server with log_bin and binlog_format = ROW".to_owned(),
+        Hosting::SelfManaged => "start the server with log_bin and binlog_format = ROW".into(),
         _ => flavor.advice("log_bin", "ON"),
     }
 }
 
 /// Returns instructions for enabling GTIDs. `gtid_mode` can change only one step at a time, and can be set to ON only when no
 /// anonymous transaction is left.
-pub(crate) fn enable_gtids(flavor: Flavor) -> String {
+pub(crate) fn enable_gtids(flavor: Flavor) -> Action {
     let steps = ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"].map(|mode| flavor.advice("gtid_mode", mode));
-    format!(
-        "{}; {}; -- run the last statement only when ongoing_anonymous_transaction_count is 0 and every job and replica has \
-         caught up",
-        flavor.advice("enforce_gtid_consistency", "ON"),
-        steps.join("; ")
-    )
+    flavor
+        .advice("enforce_gtid_consistency", "ON")
+        .then(Action::from_iter(steps))
+        .note(
+            "Run the last statement only when ongoing_anonymous_transaction_count is 0 and every job and replica has caught up.",
+        )
 }
 
 /// Fails if the job uses a feature that requires MySQL GTIDs, but the job's position is not a MySQL GTID set.
-pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Finding {
+pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Diagnostic {
     let features = [
         ("failover (`hosts`, or a group)", spec.source.may_fail_over()),
         ("two-way replication (`loop`)", spec.has_loop_guard()),
@@ -147,20 +146,17 @@ pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: Position
 }
 
 /// For a job with a loop guard, checks that the target has MySQL GTIDs, because the target is also the source of the reverse job.
-pub(crate) fn check_two_way_target(flavor: Flavor, form: PositionForm) -> Finding {
+pub(crate) fn check_two_way_target(flavor: Flavor, form: PositionForm) -> Diagnostic {
     gtid_finding("target", &["two-way replication (`loop`)"], flavor, form)
 }
 
-fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionForm) -> Finding {
+fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionForm) -> Diagnostic {
     let object = format!("positions of the {side}");
     let check = Check::new(ErrorCode::GtidMode, &object);
     let (found, fix) = match form {
         PositionForm::Gtids => return check.ok("GTIDs"),
-        PositionForm::Domains => ("MariaDB's GTIDs", "remove that feature from the job".to_owned()),
-        PositionForm::File => (
-            "file and offset, without GTIDs",
-            format!("{}; or remove that feature from the job", enable_gtids(flavor)),
-        ),
+        PositionForm::Domains => ("MariaDB's GTIDs", "remove that feature from the job".into()),
+        PositionForm::File => ("file and offset, without GTIDs", enable_gtids(flavor)),
     };
     if features.is_empty() {
         return check.ok(found);

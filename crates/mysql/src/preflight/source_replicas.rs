@@ -1,8 +1,8 @@
 //! Checks whether another replica already uses the server ID or UUID with which the job would read the source's binlog.
 
 use peer_replication::check::ReplicaIds;
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -18,7 +18,7 @@ struct Replica {
 /// Checks that no other replica uses the job's IDs. Two binlog readers with the same UUID disconnect each other, and two
 /// with the same server ID cannot be told apart. `is_known` means that the job already exists, so a replica with its UUID is
 /// assumed to be the job's own reader.
-pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: bool) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: bool) -> Result<Vec<Diagnostic>, Error> {
     let replicas = replicas(session).await?;
     let ReplicaIds { server_id, uuid } = own;
     if replicas.iter().any(|replica| replica.uuid.eq_ignore_ascii_case(uuid)) {
@@ -42,10 +42,7 @@ pub(super) async fn check(session: &mut Session, own: &ReplicaIds, is_known: boo
         ),
         "a different server_id: otherwise SHOW REPLICAS lists only one of the two, and semisynchronous replication counts them \
          as one replica",
-        format!(
-            "{}; -- on that replica; or rename the job",
-            session.flavor().advice("server_id", server_id / 2)
-        ),
+        session.flavor().advice("server_id", server_id / 2).note("Run this on that replica."),
     )])
 }
 

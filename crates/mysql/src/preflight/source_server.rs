@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use peer_replication::check::ReplicaIds;
 use peer_replication::check::circular::Upstream;
-use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
@@ -44,7 +44,7 @@ const COPY_BYTES_PER_S: u64 = 10_000_000;
 /// Minimum binlog retention in seconds, enough for an outage of one night.
 const RETENTION_MIN_S: u64 = 12 * 3600;
 
-pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Error> {
+pub(super) async fn check_server_id(session: &mut Session) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::SourceServerId, "server_id of the source");
     Ok(match global_number(session, "server_id").await?.unwrap_or(0) {
         0 => check.fail(
@@ -57,7 +57,11 @@ pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Er
 }
 
 /// Checks that the source keeps its binlog for longer than the copy takes.
-pub(super) async fn check_retention(session: &mut Session, spec: &JobSpec, tables: &[TableName]) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_retention(
+    session: &mut Session,
+    spec: &JobSpec,
+    tables: &[TableName],
+) -> Result<Vec<Diagnostic>, Error> {
     let bytes = match spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly => table_bytes(session, tables).await?,
         StartPoint::Now | StartPoint::Gtid(_) | StartPoint::File(_) | StartPoint::Time(_) => 0,
@@ -120,7 +124,7 @@ pub(super) async fn check_start(
     spec: &JobSpec,
     database: &Database,
     own: &ReplicaIds,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<Vec<Diagnostic>, Error> {
     match &spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly => Ok(vec![START.ok("a copy")]),
         StartPoint::Now => Ok(vec![START.ok("the current position")]),
@@ -137,7 +141,7 @@ pub(super) async fn check_start(
             .await
             {
                 Ok(file) => START.ok(format!("{}, in {file}", rfc3339(seconds * 1000))),
-                Err(error @ Error::Unsuitable { .. }) => refused(START, &error, error.fix()),
+                Err(error @ Error::Unsuitable(_)) => refused(START, &error, error.fix()),
                 Err(error) => return Err(error),
             }])
         }
@@ -167,7 +171,7 @@ pub(super) async fn check_start_definitions(
     database: &Database,
     own: &ReplicaIds,
     tables: &[TableName],
-) -> Option<Finding> {
+) -> Option<Diagnostic> {
     let reader = reader_for_check(own);
     // Use another session, because the timeout may interrupt a query.
     let checking = async {
@@ -181,11 +185,11 @@ pub(super) async fn check_start_definitions(
     };
     match timeout(LOG_SCAN_TIMEOUT, checking).await {
         Ok(Some(Ok(_))) => None,
-        Ok(Some(Err(error @ Error::Unsuitable { .. }))) => Some(refused(START, &error, error.fix())),
+        Ok(Some(Err(error @ Error::Unsuitable(_)))) => Some(refused(START, &error, error.fix())),
         _ => Some(START.warn(
             "not checked for later schema changes, because the binary log could not be read to its end in time",
             "no schema change to the job's tables after the start position",
-            "no action needed: the job checks this before it writes anything",
+            Action::nothing("The job checks this before it writes anything."),
         )),
     }
 }
@@ -200,9 +204,9 @@ fn reader_for_check(own: &ReplicaIds) -> ReaderOptions {
     }
 }
 
-async fn check_set(session: &mut Session, set: &TransactionSet) -> Result<Finding, Error> {
+async fn check_set(session: &mut Session, set: &TransactionSet) -> Result<Diagnostic, Error> {
     let set = match start_position::checked_set(session, set).await {
-        Err(error @ Error::Unsuitable { .. }) => return Ok(refused(START, &error, error.fix())),
+        Err(error @ Error::Unsuitable(_)) => return Ok(refused(START, &error, error.fix())),
         set => set?,
     };
     let purged = positions::purged(session, session.flavor().form_of(&set))
@@ -219,7 +223,7 @@ async fn check_set(session: &mut Session, set: &TransactionSet) -> Result<Findin
 }
 
 /// Checks for prepared XA transactions, which keep old binlog files in use.
-pub(super) async fn check_prepared(session: &mut Session) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_prepared(session: &mut Session) -> Result<Vec<Diagnostic>, Error> {
     let rows = match session.rows::<(i64, i64, i64, Vec<u8>)>("XA RECOVER").await {
         Err(error) if error.server_code() == Some(XA_RECOVER_REFUSED) => {
             let found = "not visible to this account; the privilege check reports whether applications use XA on this server";
@@ -249,7 +253,7 @@ pub(super) async fn check_chain(
     spec: &JobSpec,
     grants: &Grants,
     upstream: &[Upstream],
-) -> Result<Finding, Error> {
+) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::JobsWritingToSource, "jobs that write to the source");
     let schema = spec.sink.meta_schema();
     if !upstream.is_empty() {

@@ -2,8 +2,8 @@
 //!
 //! Free disk space is not checked, because no server reports it over SQL.
 
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::sql::name::TableName;
 
@@ -39,7 +39,7 @@ pub(super) async fn table_bytes(session: &mut Session, tables: &[TableName]) -> 
 }
 
 /// Checks for unpurged old row versions, which slow down every chunk read of a copy.
-pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
+pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Diagnostic, Error> {
     if !grants.has_global("PROCESS") {
         return Ok(HISTORY.ok("not visible to this account, which lacks PROCESS"));
     }
@@ -53,17 +53,17 @@ pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants:
     Ok(history_finding(length, oldest, is_copy(spec)))
 }
 
-fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
+fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Diagnostic {
     let found = format!("{length} transactions to purge");
     if !is_copy || length < HISTORY_MAX {
         return HISTORY.ok(found);
     }
     let fix = match oldest {
-        Some(thread) => format!(
-            "SELECT * FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = {thread}; \
-             -- shows the oldest transaction; wait for it to finish, or ask its owner to end it"
-        ),
-        None => "wait for the purge to catch up; SHOW ENGINE INNODB STATUS lists any open transactions that delay it".to_owned(),
+        Some(thread) => Action::sql(format!(
+            "SELECT * FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = {thread}"
+        ))
+        .note("This shows the oldest transaction. Ask its owner to end it."),
+        None => "wait for the purge to catch up; SHOW ENGINE INNODB STATUS lists any open transactions that delay it".into(),
     };
     HISTORY.warn(
         found,
@@ -74,7 +74,7 @@ fn history_finding(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::check::finding::Severity;
+    use peer_replication::diagnostic::Severity;
 
     use super::*;
 
@@ -83,12 +83,15 @@ mod tests {
         let long = history_finding(HISTORY_MAX, Some(7), true);
         assert_eq!(long.severity, Severity::Warn);
         assert!(
-            long.found.contains("1000000") && long.fix.contains("thread_id = 7;"),
+            long.found.contains("1000000") && long.fix.sentence().contains("thread_id = 7;"),
             "{long:?}"
         );
-        assert!(long.fix.starts_with("SELECT ") && !long.fix.contains("KILL"), "{long:?}");
+        assert!(
+            long.fix.sentence().starts_with("SELECT ") && !long.fix.sentence().contains("KILL"),
+            "{long:?}"
+        );
         assert_eq!(history_finding(HISTORY_MAX - 1, Some(7), true).severity, Severity::Ok);
         assert_eq!(history_finding(HISTORY_MAX, Some(7), false).severity, Severity::Ok);
-        assert!(history_finding(HISTORY_MAX, None, true).fix.starts_with("wait"));
+        assert!(history_finding(HISTORY_MAX, None, true).fix.sentence().starts_with("wait"));
     }
 }

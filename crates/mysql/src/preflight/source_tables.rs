@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peer_replication::check::TableFacts;
-use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Severity, Side};
 use peer_replication::job::JobSpec;
-use peer_replication::redactable;
 use peer_replication::scope::{SelectedTable, map_of};
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
@@ -50,7 +49,7 @@ pub(super) async fn check(
     spec: &JobSpec,
     grants: &Grants,
     chosen: &[SelectedTable],
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<ReadableTables, Error> {
     let mut tables = ReadableTables {
         chosen: chosen.iter().map(|table| table.name.clone()).collect(),
@@ -108,12 +107,12 @@ pub(super) async fn check(
                     .push(facts(&schema, table, collations.get(&table.name).cloned().flatten()));
                 schemas.push(schema);
             }
-            Err(faults) => findings.extend(faults.into_iter().map(Finding::from_fault)),
+            Err(faults) => findings.extend(faults),
         }
     }
     let unlogged = schemas.iter().filter(|table| table.has_unlogged_cascades());
     for error in cascades::unsupported(unlogged, &schemas, |name| wanted.choice(name).is_some()) {
-        let object = format!("table {} of the source", error.fault().object);
+        let object = format!("table {} of the source", error.diagnostic().object);
         findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
     }
     tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
@@ -123,7 +122,7 @@ pub(super) async fn check(
 }
 
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
-fn other_engine(table: &TableSchema) -> Option<Finding> {
+fn other_engine(table: &TableSchema) -> Option<Diagnostic> {
     let engine = table.definition.engine.as_ref()?;
     let object = format!("table {} of the source", table.name);
     let check = Check::new(ErrorCode::SourceEngine, &object);
@@ -133,16 +132,12 @@ fn other_engine(table: &TableSchema) -> Option<Finding> {
              without logging the changes"
         ),
         "InnoDB (on a MySQL target, the table uses InnoDB in any case)",
-        format!(
-            "run `peer verify` after the copy and after each crash of the source, or convert the table: ALTER TABLE {} ENGINE = \
-             InnoDB",
-            quote::table(&table.name)
-        ),
+        Action::sql(format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(&table.name))).on(Side::Source),
     ))
 }
 
 /// Warns of definitions in which the server may have printed `?` for a character. The target's table is created from that text.
-pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Option<Finding> {
+pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Option<Diagnostic> {
     let is_doubtful = |table: &TableDefinition| {
         let defaults = table
             .columns
@@ -171,7 +166,7 @@ pub(super) fn check_printed_text(tables: &ReadableTables, flavor: Flavor) -> Opt
 
 /// Returns a warning if the table has a foreign key cascade that the binlog omits, because those changes never reach a Kafka
 /// topic.
-fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
+fn unlogged_cascade(table: &TableSchema) -> Option<Diagnostic> {
     let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
     let object = format!("table {} of the source", table.name);
     let check = Check::new(ErrorCode::CascadesToKafka, &object);
@@ -208,7 +203,7 @@ async fn check_table(
     name: &TableName,
     known: Option<TableSchema>,
     grants: &Grants,
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<Option<TableSchema>, Error> {
     let object = format!("table {name} of the source");
     let check = Check::new(ErrorCode::SourceTable, &object);
@@ -220,15 +215,14 @@ async fn check_table(
     let mut tables = match read {
         Ok(tables) => tables,
         Err(error) if error.disposition() == Disposition::Fatal => {
-            let mut fix = error.fix();
-            // A table that the account may not read looks the same as a missing table.
-            if !grants.has_on_table("SELECT", name) {
-                fix = redactable!("correct its name in the job, or {right}");
-            }
-            if let Some(meant) = suggest_table(session, name).await? {
-                fix = redactable!("did you mean {meant}? Otherwise, {}", fix);
-            }
-            findings.push(refused(check, &error, fix));
+            findings.push(match suggest_table(session, name).await? {
+                Some(meant) => refused(check, &error, format!("did you mean {meant}?")),
+                // A table that the account may not read looks the same as a missing table.
+                None if !grants.has_on_table("SELECT", name) => {
+                    refused(check, &error, right.note("First check the spelling of the name."))
+                }
+                None => refused(check, &error, error.fix()).with_table(name),
+            });
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -238,7 +232,7 @@ async fn check_table(
     match reading {
         Ok(_) => {}
         Err(error) if error.disposition() == Disposition::Fatal => {
-            findings.push(refused(check, &error, &right));
+            findings.push(refused(check, &error, right.clone()));
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -251,15 +245,15 @@ async fn check_table(
     Ok(table)
 }
 
-fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Finding {
-    let fix = format!("{}; -- {ADD_KEY_NOTE}", add_key(name, columns));
+fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Diagnostic {
+    let fix = Action::sql(add_key(name, columns)).note(ADD_KEY_NOTE);
     let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
         copy cannot be resumed";
     check.warn("no key", expected, fix).into_advice()
 }
 
 /// Checks for the LOCK TABLES privilege, which is needed to copy a keyless table that keeps changing.
-pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
+pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Diagnostic {
     let check = Check::new(ErrorCode::LockTablesPrivilege, "LOCK TABLES on the source");
     let lacking: Vec<&TableName> = tables
         .usable
@@ -286,7 +280,11 @@ pub(super) fn schema_list(tables: &[TableName]) -> Option<String> {
 }
 
 /// Reports the source's triggers and events. They are not replicated, but their effects arrive as row changes.
-pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_programs(
+    session: &mut Session,
+    tables: &[TableName],
+    grants: &Grants,
+) -> Result<Vec<Diagnostic>, Error> {
     let check = Check::new(ErrorCode::SourceTriggersAndEvents, "triggers and events of the source");
     let Some(schemas) = schema_list(tables) else {
         return Ok(Vec::new());
@@ -321,13 +319,13 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
     Ok(vec![check.warn(
         list(&found),
         "no triggers or events, because the job does not create them on the target (it does replicate the rows that they write)",
-        "-- save their definitions (SHOW CREATE TRIGGER, SHOW CREATE EVENT), so that you can create them when the target becomes \
+        "save their definitions (SHOW CREATE TRIGGER, SHOW CREATE EVENT), so that you can create them when the target becomes \
          the primary",
     )])
 }
 
 /// Reports foreign keys whose parent table is not in the job, and so is not updated on the target.
-pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
+pub(super) fn check_parents(tables: &ReadableTables) -> Diagnostic {
     let check = Check::new(ErrorCode::ParentTableNotInJob, "foreign keys of the source");
     let outside: Vec<_> = tables
         .parents
@@ -347,7 +345,7 @@ pub(super) fn check_parents(tables: &ReadableTables) -> Finding {
 }
 
 /// Warns of tables that look like those of gh-ost or pt-online-schema-change.
-pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> Result<Finding, Error> {
+pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::OnlineDdlTables, "tables of online schema changes");
     let left = tables::skipped_helper_tables(session, spec).await?;
     if left.is_empty() {
@@ -364,7 +362,7 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
 }
 
 /// Reports table options that name a directory on the source's disk.
-pub(super) fn check_directories(tables: &ReadableTables) -> Finding {
+pub(super) fn check_directories(tables: &ReadableTables) -> Diagnostic {
     let check = Check::new(ErrorCode::TableLocation, "files of the source's tables");
     if tables.placed.is_empty() {
         return check.ok("in the server's data directory");

@@ -6,14 +6,14 @@
 //! is reported only when the job reaches it.
 
 use mysql_async::prelude::Queryable;
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_schema::definition::Generated;
 use peer_schema::quote;
 use peer_schema::table::{Column, ColumnKind, TableSchema, is_computable};
 
 use crate::error::Error;
-use crate::error_fix::GENERATE_OR_OMIT;
+use crate::error_fix::{GENERATE_ON_TARGET, store_plainly};
 use crate::flavor::Flavor;
 use crate::preflight::settings::global;
 use crate::session::Session;
@@ -24,7 +24,7 @@ const ROWS: usize = 500;
 const TIME_MAX_MS: u32 = 500;
 
 /// A finding for each generated column whose values a strict server would refuse.
-pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_streamed: bool) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_streamed: bool) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     findings.extend(check_images(session, tables).await?);
     for table in tables {
@@ -53,11 +53,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_stre
                     format!("rows for which computing the column raises a warning ({code})"),
                     "rows that raise no warning; warnings are harmless only if the target accepts row events from the job's \
                      account (REPLICATION_APPLIER)",
-                    format!(
-                        "set to = {{ plain_columns = [\"{}\"] }} in the [[tables]] entry of {}: the target then stores the \
-                         source's values in an ordinary column",
-                        column.name, table.name
-                    ),
+                    store_plainly(&column.name.as_str().into(), &table.name.to_string()),
                 ));
             }
         }
@@ -66,7 +62,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema], is_stre
 }
 
 /// Checks that a job can obtain the generated values that the target does not compute. `source` is the source server.
-pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Finding> {
+pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Option<Diagnostic> {
     let is_lacking =
         |(at, column): &(usize, &Column)| column.is_generated && table.is_plain(&column.name) && !is_computable(table, *at);
     let (_, column) = table
@@ -79,13 +75,13 @@ pub(crate) fn check_generated_values(table: &TableSchema, source: Flavor) -> Opt
     Some(Check::new(ErrorCode::PlainColumnsNeedFullRows, &object).fail(
         format!("an ordinary column on the target, but {source} does not log its value in an UPDATE"),
         "a column that the target computes, or whose values are in the binary log",
-        GENERATE_OR_OMIT,
+        GENERATE_ON_TARGET,
     ))
 }
 
 /// Checks that the source logs full row images if the job uses `plain_columns`. The value of such a generated column is taken
 /// from the row image, so the image must include it.
-async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<Option<Finding>, Error> {
+async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<Option<Diagnostic>, Error> {
     let has_plain = |table: &&TableSchema| table.map.as_ref().is_some_and(|map| !map.plain_columns.is_empty());
     let Some(table) = tables.iter().find(has_plain) else {
         return Ok(None);
@@ -96,10 +92,11 @@ async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<O
         Check::new(ErrorCode::PlainColumnsNeedFullRows, &object).fail(
             format!("binlog_row_image = {found} on the source"),
             "FULL, because the values of generated columns are taken from full row images",
-            format!(
-                "{}; -- on the source; takes effect for new connections",
-                session.flavor().advice("binlog_row_image", "FULL")
-            ),
+            session
+                .flavor()
+                .advice("binlog_row_image", "FULL")
+                .on(Side::Source)
+                .note("Clients must reconnect for this to take effect."),
         )
     }))
 }

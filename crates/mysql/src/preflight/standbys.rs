@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
 use peer_replication::job::JobSpec;
 use peer_replication::job::database::address;
 use peer_replication::stream::{PositionForm, TransactionSet};
@@ -23,10 +23,10 @@ use crate::source::session;
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is wrong with a standby, and its fix.
-type StandbyProblem = (Redactable, Redactable);
+type StandbyProblem = (Redactable, Action);
 
 /// Returns a finding for each of the job's servers except `chosen`, which is the server that `primary` is connected to.
-pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Database) -> Vec<Finding> {
+pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Database) -> Vec<Diagnostic> {
     let mut others = spec.source.servers();
     others.retain(|server| server != chosen.spec() && server.group().is_none());
     let others: Vec<Database> = others.iter().map(|server| chosen.connector().database(server)).collect();
@@ -68,7 +68,7 @@ async fn inspect(server: &Database, spec: &JobSpec) -> Result<TransactionSet, St
         .map_err(classify_problem)?;
     session.close().await;
     match findings.into_iter().find(|finding| finding.severity == Severity::Fail) {
-        Some(failed) => Err((failed.found.map(|found| format!("{}: {found}", failed.object)), failed.fix)),
+        Some(failed) => Err((failed.finding(), failed.fix)),
         None if logs_updates => Ok(executed),
         None => Err((
             "the server does not write replicated changes to its binary log".into(),

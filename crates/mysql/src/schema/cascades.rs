@@ -4,7 +4,7 @@
 //! The rules are applied by preflight, by `source::tables` when a job starts or resumes, and by
 //! `stages::source_flow` after a schema change. This module changes nothing.
 
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::scope::is_helper_table;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Cascade, TableMap, TableSchema};
@@ -68,37 +68,28 @@ pub(crate) fn unsupported_reason(
 /// Adapts a result of `unsupported` to a foreign key that the source had at the job's position. Changing that key now does not help,
 /// unless the job also leaves the position.
 pub(crate) fn in_backlog(error: Error) -> Error {
-    if !matches!(error, Error::Unsuitable { .. }) {
+    if !matches!(error, Error::Unsuitable(_)) {
         return error;
     }
-    let fault = error.fault();
-    Error::refused(Fault {
+    let fault = error.diagnostic();
+    Error::refused(Diagnostic {
         code: ErrorCode::SourceTable,
-        fix: (fault.fix)
-            .map(|fix| format!("{fix}. After a change on the source, run `peer resync JOB`, which skips the backlog")),
+        fix: fault.fix.then(Remedy::Resync),
         ..fault
     })
 }
 
 fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
-    Error::Unsuitable {
-        object: child.name.to_string(),
-        found: format!(
+    Error::unsuitable(
+        child.name.to_string(),
+        format!(
             "foreign key `{}` to {}; this server does not log the changes that the foreign key cascades, and {why}",
             cascade.constraint, cascade.parent
-        )
-        .into(),
-        expected:
-            "one of the following: both tables replicated with all rows and operations and the key's columns, so that the target performs the \
-             cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes"
-                .into(),
-        fix: format!(
-            "change the foreign key to RESTRICT; or run MySQL 9.6 or later without innodb_native_foreign_keys; or exclude {}; or \
-             replicate it and {} without `where`, `to.columns`, `merge`, `on_delete`, `filter.skip`, an origin or a commit time, and \
-             without omitting or masking a column of a foreign key between them",
-            child.name, cascade.parent
         ),
-    }
+        "one of the following: both tables replicated with all rows and operations and the key's columns, so that the target performs the \
+             cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes",
+        format!("change foreign key `{}` to RESTRICT on the source", cascade.constraint),
+    )
 }
 
 /// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use itertools::Itertools;
 use mysql_async::prelude::{FromRow, FromValue};
-use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::scope::is_tool_trigger;
 use peer_schema::definition::{TableDefinition, escape_non_utf8};
 use peer_schema::quote;
@@ -83,11 +83,13 @@ async fn read_definition(session: &mut Session, name: &TableName) -> Result<Tabl
     let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
     let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;
     let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server());
-    let mut table = parsed.map_err(|reason| Error::Unsuitable {
-        object: format!("table {name}"),
-        found: Redactable::sensitive(format!("a definition with {reason}")),
-        expected: "a table without system versioning or other syntax that this version of peer does not know".into(),
-        fix: "exclude the table from the job, or alter it so that it does not use this feature".into(),
+    let mut table = parsed.map_err(|reason| {
+        Error::unsuitable(
+            format!("table {name}"),
+            Redactable::sensitive(format!("a definition with {reason}")),
+            "a table without system versioning or other syntax that this version of peer does not know",
+            Action::edit_job("exclude the table from the job"),
+        )
     })?;
     for column in &mut table.columns {
         labels::recover(session, name, column).await?;
@@ -229,15 +231,15 @@ impl SchemaInfo {
 async fn table(session: &mut Session, name: &TableName, catalogue: &SchemaInfo) -> Result<TableSchema, Error> {
     check_engine(name, catalogue)?;
     if let Some((column, kind)) = catalogue.undecodable.get(name) {
-        return Err(Error::Unsuitable {
-            object: format!("{name}.{column}"),
-            found: format!("type {kind}").into(),
-            expected: "a column that is not COMPRESSED, and temporal columns in the format of MySQL 5.6.4 or later".into(),
-            fix: format!(
+        return Err(Error::unsuitable(
+            format!("{name}.{column}"),
+            format!("type {kind}"),
+            "a column that is not COMPRESSED, and temporal columns in the format of MySQL 5.6.4 or later",
+            format!(
                 "define the column without COMPRESSED, or convert old temporal columns: ALTER TABLE {} FORCE",
                 quote::table(name)
             ),
-        });
+        ));
     }
     let mut table = TableSchema::defined(name.clone(), read_definition(session, name).await?);
     if session.flavor().has_usable_minimal_images() {
@@ -291,41 +293,33 @@ fn check_engine(name: &TableName, catalogue: &SchemaInfo) -> Result<(), Error> {
     };
     check_spelling(name, found)?;
     match engine {
-        Some(engine) if WITHOUT_OWN_ROWS.contains(&engine.to_uppercase().as_str()) => Err(Error::Unsuitable {
-            object: name.to_string(),
-            found: format!("engine {engine}, which stores no rows of its own").into(),
-            expected: "an engine that stores rows, such as InnoDB or MyISAM".into(),
-            fix: format!(
-                "ALTER TABLE {} ENGINE = InnoDB; -- or exclude the table from the job",
-                quote::table(name)
-            ),
-        }),
+        Some(engine) if WITHOUT_OWN_ROWS.contains(&engine.to_uppercase().as_str()) => Err(Error::unsuitable(
+            name.to_string(),
+            format!("engine {engine}, which stores no rows of its own"),
+            "an engine that stores rows, such as InnoDB or MyISAM",
+            Action::sql(format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name))),
+        )),
         Some(_) if kind == "BASE TABLE" => Ok(()),
-        Some(_) if kind == "SYSTEM VERSIONED" || kind == "SEQUENCE" => Err(Error::Unsuitable {
-            object: name.to_string(),
-            found: if kind == "SEQUENCE" {
+        Some(_) if kind == "SYSTEM VERSIONED" || kind == "SEQUENCE" => Err(Error::unsuitable(
+            name.to_string(),
+            if kind == "SEQUENCE" {
                 "a sequence"
             } else {
                 "a system-versioned table, whose history cannot be copied with SELECT"
-            }
-            .into(),
-            expected: "an ordinary table".into(),
-            fix: match kind.as_str() {
-                "SEQUENCE" => "exclude the sequence from the job. When you switch to the target, create the sequence there, \
-                 starting at its next value"
-                    .into(),
-                _ => format!(
-                    "exclude the table from the job, or discard the table's history: ALTER TABLE {} DROP SYSTEM VERSIONING",
-                    quote::table(name)
-                ),
             },
-        }),
-        _ => Err(Error::Unsuitable {
-            object: name.to_string(),
-            found: kind.to_lowercase().into(),
-            expected: "a base table".into(),
-            fix: "specify a table in the job, not a view".into(),
-        }),
+            "an ordinary table",
+            match kind.as_str() {
+                "SEQUENCE" => Action::edit_job("exclude the sequence from the job")
+                    .note("When you switch to the target, create the sequence there, starting at its next value."),
+                _ => Action::edit_job("exclude the table from the job"),
+            },
+        )),
+        _ => Err(Error::unsuitable(
+            name.to_string(),
+            kind.to_lowercase(),
+            "a base table",
+            "specify a table in the job, not a view",
+        )),
     }
 }
 
@@ -335,24 +329,24 @@ fn check_spelling(name: &TableName, found: &TableName) -> Result<(), Error> {
     if name == found {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: name.to_string(),
-        found: format!("the server spells it {found}").into(),
-        expected: "the name exactly as the server spells it".into(),
-        fix: format!("use {found} in the job"),
-    })
+    Err(Error::unsuitable(
+        name.to_string(),
+        format!("the server spells it {found}"),
+        "the name exactly as the server spells it",
+        format!("use {found} in the job"),
+    ))
 }
 
 fn missing(name: &TableName) -> Error {
-    Error::Unsuitable {
-        object: name.to_string(),
-        found: "a table that does not exist on the source or is not visible to the source account".into(),
-        expected: "a base table".into(),
-        fix: format!(
+    Error::unsuitable(
+        name.to_string(),
+        "a table that does not exist on the source or is not visible to the source account",
+        "a base table",
+        format!(
             "correct the table name in the job, or GRANT SELECT ON {} to the source account",
             quote::table(name)
         ),
-    }
+    )
 }
 
 /// Returns the `information_schema` condition that selects the rows for these tables.

@@ -72,22 +72,20 @@ pub(super) async fn recover(session: &mut Session, table: &TableName, column: &m
     while let Some(at) = recovery.doubtful.first().copied() {
         recovery.accept(recovery.query_rows(session, at).await)?;
         if recovery.doubtful.contains(&at) {
-            return Err(Error::Unsuitable {
-                object: format!("column {table}.{} on {}", column.name, session.address()),
-                found: format!(
+            return Err(Error::unsuitable(
+                format!("column {table}.{} on {}", column.name, session.address()),
+                format!(
                     "label {} contains a `?` that may represent an emoji, and no row uses the label, so its exact text cannot be \
                      read",
                     at + 1
-                )
-                .into(),
-                expected: "permission to create a temporary table, which is needed to read the exact labels on this \
-                    server"
-                    .into(),
-                fix: format!(
+                ),
+                "permission to create a temporary table, which is needed to read the exact labels on this \
+                    server",
+                format!(
                     "GRANT CREATE TEMPORARY TABLES ON {}.* to the job's account on that server",
                     quote::identifier(&table.schema)
                 ),
-            });
+            ));
         }
     }
     Ok(())

@@ -5,13 +5,14 @@ use std::convert::Infallible;
 use async_trait::async_trait;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
-use peer_replication::check::finding::Finding;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::JobSpec;
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::Progress;
 use tokio_util::sync::CancellationToken;
 
+use crate::error::Error;
 use crate::session::Session;
 use crate::sink::applier::Applier;
 use crate::sink::ddl::pending_indexes::relax_unique_keys;
@@ -30,7 +31,7 @@ impl Sink for Target {
         spec.ownership()
     }
 
-    async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn precheck(spec: &TargetSpec, job: &JobSpec) -> Result<Vec<Diagnostic>, FlowError> {
         let mut session = Session::connect(spec.database()).await?;
         let findings = preflight::precheck_target(&mut session, job, spec.sink()).await;
         session.close().await;
@@ -84,15 +85,15 @@ impl Sink for Target {
     ) -> Result<StreamEnd, FlowError> {
         let were_needed = self.tables().needs_full_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
-        let blocked = self.conflict_state().stale().take_blocked();
+        let error = ended.as_ref().err().and_then(FlowError::database_error);
         self.conflict_state().forget_tables();
-        if let Some((id, keys)) = blocked {
+        if let Some(Error::UniqueKeysBlock { table, keys }) = error {
             self.large().abort().await?;
             report.meter().set_large_transaction(None);
-            relax_unique_keys(id, &keys, self.committer()).await?;
+            relax_unique_keys(*table, keys, self.committer()).await?;
             return Ok(StreamEnd::SchemaChanged);
         }
-        let error = ended.as_ref().err().and_then(FlowError::database_error);
+
         if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
             doubtful_checks::disable(self.committer().owner(), &check).await?;
             report.meter().set_large_transaction(None);

@@ -99,7 +99,7 @@ impl LockWatch<'_> {
         }
         let processes = activity::processes(session).await?;
         let (own, others): (Vec<_>, Vec<_>) = processes.into_iter().partition(|process| own_ids.contains(&process.id));
-        meter.set_cause(StallSource::Target, blocked_commit(&own).map(Into::into));
+        meter.set_cause(StallSource::Target, blocked_commit(&own));
         let is_instrumented =
             session.flavor().has_lock_tables() && session.first::<bool>("SELECT @@performance_schema").await? == Some(true);
         let found = if is_instrumented {

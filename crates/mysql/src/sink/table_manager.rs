@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use itertools::Itertools;
 use peer_replication::apply::Group;
 use peer_replication::copy::deferred_indexes;
+use peer_replication::diagnostic::Action;
 use peer_replication::ids::Seq;
 use peer_replication::job::ExistingTable;
 use peer_replication::resync::ownership::{self, OtherWriters};
@@ -98,7 +99,10 @@ impl<'a> TableManager<'a> {
         session.session().set_origin(owner.origin().clone());
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         for name in &names {
-            self.tables.protected().check_writable(name).map_err(Error::unsuitable)?;
+            self.tables
+                .protected()
+                .check_writable(name)
+                .map_err(Error::unsuitable_because)?;
         }
         triggers::require_privilege(owner, &names).await?;
         ddl_session::relax_checks(session.session()).await?;
@@ -243,14 +247,11 @@ impl<'a> TableManager<'a> {
         // Roll back, because inspecting a table locks it until the transaction ends.
         let unlocked = session.rollback().await;
         let prepared = prepared.map_err(|mut error| {
-            if let Error::Unsuitable { fix, .. } = &mut error
+            if let Error::Unsuitable(refusal) = &mut error
                 && owner.has_loop_guard()
             {
-                fix.insert_str(
-                    0,
-                    "save these rows first, because they may have been written at the target's site. Run SET sql_log_bin = 0 so \
-                     that your fix is not replicated to the source, and then: ",
-                );
+                let note = "Save the rows that were written at the target's site. Without sql_log_bin = 0, your change is replicated to the source.";
+refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(note);
             }
             error
         })?;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::Diagnostic;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
@@ -26,7 +26,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reachability {
     /// Why the address might lead to a different server.
-    pub doubt: Option<Redactable>,
+    pub doubt: Option<Diagnostic>,
     /// Set when this peer cannot reach the target, or when the target's address leads to a different server.
     pub lost: Option<Error>,
 }
@@ -44,7 +44,7 @@ async fn lost(target: &Database, report: &watch::Sender<Reachability>) -> Error 
             Err(error) => error,
         };
         match error {
-            Error::Unreachable { .. } | Error::Failover { .. } => return error,
+            Error::Unreachable { .. } | Error::Failover(_) => return error,
             Error::TimedOut { address, limit, .. } => {
                 let reason = format!("no answer to a ping within {limit:?}");
                 return Error::Unreachable { address, reason };
@@ -60,7 +60,7 @@ async fn watch_session(mut session: Session, target: &Database, report: &watch::
         Ok(address) => address,
         Err(error) => return error,
     };
-    let set_doubt = |doubt: Option<Redactable>| {
+    let set_doubt = |doubt: Option<Diagnostic>| {
         report.send_if_modified(|state| std::mem::replace(&mut state.doubt, doubt) != state.doubt);
     };
     set_doubt(None);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
 use tokio::sync::watch;
@@ -120,7 +120,7 @@ impl TargetSpec {
 
     /// Waits until this peer cannot reach the server, or until the server's address leads to a different one. Meanwhile,
     /// `report_doubt` receives the reason why the address cannot be checked.
-    pub(super) async fn lost(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+    pub(super) async fn lost(&self, report_doubt: impl Fn(Option<Diagnostic>)) -> Error {
         let mut reachability = self.server.reachability.clone();
         loop {
             let Reachability { doubt, lost } = reachability.borrow_and_update().clone();

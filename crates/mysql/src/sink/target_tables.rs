@@ -225,7 +225,9 @@ impl TargetTables {
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
     fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
         let mut table = table.on_target().into_owned();
-        self.protected.check_writable(&table.name).map_err(Error::unsuitable)?;
+        self.protected
+            .check_writable(&table.name)
+            .map_err(Error::unsuitable_because)?;
         let used = table.key.as_ref().map(|key| &key.index);
         table.has_secondary_unique |= unique.get(&table.name).into_iter().flatten().any(|index| Some(index) != used);
         let at = id.0 as usize;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use peer_replication::diagnostic::Action;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -116,22 +117,21 @@ impl ReplicaSet {
         match (best, self.servers.iter().find_map(|server| server.refusal.as_ref())) {
             // The server that refused the login may be the primary. Reading a replica instead could make the job look up to date
             // while it misses the primary's writes.
-            (Some(best), Some((_, refusal))) if !best.is_writable => Err(Error::Failover {
-                found: redactable!("{} is read-only, and {}", Redactable::from(&best.address), refusal),
-                fix: "make sure that both the job's account and the job's secret are valid for every server in `hosts`; `peer \
-                     check` shows what is missing"
-                    .into(),
-            }),
+            (Some(best), Some((_, refusal))) if !best.is_writable => Err(Error::failover(
+                redactable!("{} is read-only, and {}", Redactable::from(&best.address), refusal),
+                "make sure that both the job's account and the job's secret are valid for every server in `hosts`; `peer \
+                     check` shows what is missing",
+            )),
             _ => Ok(best),
         }
     }
 }
 
 fn failover_error(new: &str, old: &str) -> Error {
-    Error::Failover {
-        found: format!("{new} has taken over from {old}").into(),
-        fix: "No action needed: the job continues on the new server.".into(),
-    }
+    Error::failover(
+        format!("{new} has taken over from {old}"),
+        Action::nothing("The job continues on the new server."),
+    )
 }
 
 fn split_brain(SplitBrain(one, other): SplitBrain<'_>) -> Error {
@@ -139,17 +139,16 @@ fn split_brain(SplitBrain(one, other): SplitBrain<'_>) -> Error {
         own if own.is_empty() => String::new(),
         own => format!("; only {} has {own}", here.address),
     };
-    Error::Failover {
-        found: format!(
+    Error::failover(
+        format!(
             "both {} and {} accept writes{}{}",
             one.address,
             other.address,
             only(one, other),
             only(other, one)
-        )
-        .into(),
-        fix: "run SET GLOBAL super_read_only = ON on the server that is not the primary".into(),
-    }
+        ),
+        "run SET GLOBAL super_read_only = ON on the server that is not the primary",
+    )
 }
 
 impl WatchedServer {

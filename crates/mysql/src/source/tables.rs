@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use peer_flow::patterns::compile_patterns;
-use peer_replication::diagnostic::{ErrorCode, Faults};
+use peer_replication::diagnostic::{Diagnostics, ErrorCode};
 use peer_replication::job::{JobSpec, StartPoint, Task};
 use peer_replication::scope::selection::{self, EmptyRules, SYSTEM_SCHEMAS, choose, choose_one};
 use peer_replication::scope::{NamePattern, ProtectedSchemas, SelectedTable, map_of};
@@ -26,9 +26,9 @@ use crate::session::Session;
 /// its tables explicitly.
 ///
 /// # Errors
-/// The query failed. Faults of the selection itself are in the inner result.
-async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Faults>, Error> {
-    compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
+/// The query failed. Diagnostics of the selection itself are in the inner result.
+async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<SelectedTable>, Diagnostics>, Error> {
+    compile_patterns(&spec.selection).await.map_err(Error::unsuitable_because)?;
     credentials::permit(session.connector(), spec, Task::Source)?;
     let found = candidates(session, spec).await?;
     let found: Vec<_> = found
@@ -42,7 +42,7 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Selec
     };
     Ok(choose(&spec.tables, &spec.selection, &found, empty).and_then(|chosen| {
         let refused = chosen.iter().filter_map(|table| protected.check_writable(&table.to).err());
-        Faults(refused.collect()).or(chosen)
+        Diagnostics(refused.collect()).or(chosen)
     }))
 }
 
@@ -53,7 +53,7 @@ async fn named(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Selec
 pub fn chosen<'a>(
     session: &'a mut Session,
     spec: &'a JobSpec,
-) -> BoxFuture<'a, Result<Result<Vec<SelectedTable>, Faults>, Error>> {
+) -> BoxFuture<'a, Result<Result<Vec<SelectedTable>, Diagnostics>, Error>> {
     Box::pin(async move {
         let mut chosen = match named(session, spec).await? {
             Ok(chosen) => chosen,
@@ -127,7 +127,7 @@ pub(crate) async fn selected_table(
         return Ok(None);
     }
     let protected = ProtectedSchemas::for_job(spec.sink.meta_schema());
-    protected.check_writable(&chosen.to).map_err(Error::unsuitable)?;
+    protected.check_writable(&chosen.to).map_err(Error::unsuitable_because)?;
     Ok(Some(chosen))
 }
 
@@ -154,7 +154,7 @@ async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), 
 ///
 /// # Errors
 /// Same as `inspect::tables`. All faults of the selection itself are in the inner result.
-pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
+pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Diagnostics>, Error> {
     let chosen = match chosen(session, spec).await? {
         Ok(chosen) => chosen,
         Err(faults) => return Ok(Err(faults)),
@@ -175,11 +175,11 @@ pub(crate) async fn definitions_of(
     session: &mut Session,
     spec: &JobSpec,
     chosen: &[SelectedTable],
-) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
+) -> Result<Result<Vec<TableSchema>, Diagnostics>, Error> {
     let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
     let mut tables = inspect::tables(session, &names).await?;
     let collations = schema_collations(session).await?;
-    let mut all = Faults::default();
+    let mut all = Diagnostics::default();
     let wanted = spec.scope().selector();
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
@@ -220,11 +220,11 @@ pub fn resolved<'a>(session: &'a mut Session, spec: &'a JobSpec) -> BoxFuture<'a
 
 /// Returns the first fault as an error. Preflight has already reported all faults, so one occurs here only if the source has
 /// changed since then.
-pub fn first(faults: Faults) -> Error {
+pub fn first(faults: Diagnostics) -> Error {
     let fault = faults.0.into_iter().next().expect("as an error it is never empty");
     match fault.code {
         ErrorCode::InvalidTransform => Error::refused(fault),
-        _ => Error::unsuitable(fault),
+        _ => Error::unsuitable_because(fault),
     }
 }
 

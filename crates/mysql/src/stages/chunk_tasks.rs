@@ -13,7 +13,6 @@ use peer_flow::join::unwrap_join;
 use peer_replication::copy::{CopyState, CopyTable};
 use peer_replication::diagnostic::Disposition;
 use peer_replication::job::CopySpec;
-use peer_replication::job::database::address;
 use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::row::Key;
 use peer_schema::table::SchemaId;
@@ -21,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::connector::Database;
-use crate::error::Error;
+use crate::error::{Error, StartOver};
 use crate::source::binlog::positions::binlog_end;
 use crate::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
 use crate::source::chunks::scan::ScanRequest;
@@ -221,10 +220,7 @@ impl ChunkTasks {
         let can_resume = |id| !copy.table(id).is_some_and(CopyTable::is_partly_emitted);
         let done = match ended {
             Ok(done) if can_resume(done.table) => done,
-            Ok(_) => {
-                let reason = "the read of a table without a key gave way to another session, and must begin again";
-                return Err(Error::lost(address(&self.spec), reason));
-            }
+            Ok(_) => return Err(Error::StartOver(StartOver::KeylessReadYielded)),
             Err(FailedRead {
                 table,
                 error,

@@ -125,17 +125,11 @@ async fn look_up(
 /// Attributes the error for an unreplicable table to the statement that brought the table into the job.
 fn refused(error: Error, gtid: &str, statement: &Redactable) -> Error {
     match error {
-        Error::Unsuitable {
-            object,
-            found,
-            expected,
-            fix,
-        } => Error::NotReplicable {
-            gtid: gtid.to_owned(),
-            found: redactable!("`{}`, which brings {object} into the job with {}", statement, found),
-            expected,
-            fix: fix.into(),
-        },
+        Error::Unsuitable(refusal) => {
+            let object = &refusal.object;
+            let found = redactable!("`{}`, which brings {object} into the job with {}", statement, refusal.found);
+            Error::not_replicable(gtid, found, refusal.expected, refusal.fix)
+        }
         other => other,
     }
 }

@@ -4,7 +4,7 @@
 
 use peer_replication::ddl::mask_guard;
 use peer_replication::ddl::online_change::swap_intent;
-use peer_replication::diagnostic::Faults;
+use peer_replication::diagnostic::Diagnostics;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
 use peer_replication::scope::with_map;
@@ -152,7 +152,7 @@ impl<'a> DdlResolver<'a> {
         };
         let current = match derivation {
             Derivation::Alter(before) if has_unknown_origin(before) => match inspect::definition(session, name).await {
-                Err(Error::Unsuitable { .. }) => None,
+                Err(Error::Unsuitable(_)) => None,
                 found => found?,
             },
             _ => None,
@@ -238,7 +238,7 @@ impl<'a> DdlResolver<'a> {
         // A MySQL sink adds the mapping itself, because it knows the columns that skipped statements have added.
         if !self.spec.sink.executes_ddl() {
             table.cascades.clear();
-            table = with_map(table, &self.spec.scope().selector(), &[]).map_err(|faults| tables::first(Faults(faults)))?;
+            table = with_map(table, &self.spec.scope().selector(), &[]).map_err(|faults| tables::first(Diagnostics(faults)))?;
         }
         ddl.resolution = Some(DdlResolution::Known(Some(Box::new(table))));
         Ok(())

@@ -421,12 +421,12 @@ impl InterleaveStage {
                     }
                 }
                 ResyncAction::Refuse(id) => {
-                    return Err(FlowError::from(Error::Unsuitable {
-                        object: format!("table {}", self.args.tables[id.0 as usize].name),
-                        found: "it has no key, and more than 128 MiB of identical rows, which cannot be compared".into(),
-                        expected: String::new(),
-                        fix: "add a primary key to the table, or exclude the table from the job".into(),
-                    }));
+                    return Err(FlowError::from(Error::unsuitable(
+                        format!("table {}", self.args.tables[id.0 as usize].name),
+                        "it has no key, and more than 128 MiB of identical rows, which cannot be compared",
+                        String::new(),
+                        "add a primary key to the table, or exclude the table from the job",
+                    )));
                 }
             }
         }

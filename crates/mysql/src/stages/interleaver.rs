@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use peer_flow::error::FlowError;
 use peer_replication::copy::{CopyState, CopyTable, DiscardReason, RouteError};
-use peer_replication::job::{PreparedWait, Remedy};
+use peer_replication::diagnostic::{Action, Remedy};
+use peer_replication::job::PreparedWait;
 use peer_replication::stream::{
     BinlogPosition, CopyRow, Item, LogDetails, Origin, Position, ReaderEvent, RowLocation, TransactionId, TransactionSet, TxnPart,
 };
@@ -17,8 +18,8 @@ use peer_schema::row::{Change, Key, RowError, memory_bytes};
 use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::connector::Database;
-use crate::error::{Error, Fix};
-use crate::error_fix::RESYNC;
+use crate::error::Error;
+use crate::error_fix::log_full_rows;
 use crate::flavor::Flavor;
 use crate::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::source::chunks::key_oracle::KeyOracle;
@@ -445,22 +446,21 @@ impl Interleaver {
     }
 
     fn partial_image_error(&self, error: &RouteError) -> Error {
-        Error::NotReplicable {
-            gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
-            found: error.to_string().into(),
-            expected: "binlog_row_image = FULL during the copy of a table whose key values change".into(),
-            fix: format!("set binlog_row_image = FULL on the source for all sessions until the copy has ended, and {RESYNC}")
-                .into(),
-        }
+        Error::not_replicable(
+            self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
+            error.to_string(),
+            "binlog_row_image = FULL during the copy of a table whose key values change",
+            log_full_rows(),
+        )
     }
 
     fn cascade_error(&self, error: &RouteError) -> Error {
-        Error::NotReplicable {
-            gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
-            found: error.to_string().into(),
-            expected: "child tables that are copied after their parent".into(),
-            fix: Fix::with_remedy("resynchronize the parent and its child tables together", Remedy::Resync),
-        }
+        Error::not_replicable(
+            self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
+            error.to_string(),
+            "child tables that are copied after their parent",
+            Remedy::Resync,
+        )
     }
 
     /// Opens a chunk up to `high` and returns its range. `processed()` becomes the chunk's `W0` (docs/algorithms/copy.md).
@@ -524,16 +524,15 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
 /// Returns the error for a large transaction that originated on the target, when this is discovered only after its first parts
 /// have been sent.
 fn unmarked_large_transaction(gtid: &TransactionId) -> Error {
-    Error::NotReplicable {
-        gtid: gtid.to_string(),
-        found: "a large transaction that originated on the target and was replicated to the source by a job without a loop \
-            guard"
-            .into(),
-        expected: "loop = \"guard\" in every job of a ring".into(),
-        fix: "set the loop guard in the job that replicated this transaction to the source. Then skip the transaction with \
-            `peer skip`, because the target already has it"
-            .into(),
-    }
+    Error::not_replicable(
+        gtid.to_string(),
+        "a large transaction that originated on the target and was replicated to the source by a job without a loop \
+            guard",
+        "loop = \"guard\" in every job of a ring",
+        Action::manual("set the loop guard in the job that replicated this transaction to the source")
+            .then(Remedy::Skip)
+            .note("The target already has it."),
+    )
 }
 
 fn out_of_order(found: &str) -> FlowError {

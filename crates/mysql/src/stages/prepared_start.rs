@@ -117,24 +117,22 @@ pub(crate) async fn find_gtids(session: &mut Session, search: &PreparedSearch, o
     }
     let names: Vec<String> = open.iter().map(|xid| format!("`{xid}`")).collect();
     let xids: Vec<String> = open.iter().map(ToString::to_string).collect();
-    Err(Error::Waiting {
-        object: session.address().to_owned(),
-        found: format!("prepared XA transactions {}", names.join(", ")),
-        expected: "XA COMMIT or XA ROLLBACK for each of these transactions, because their rows are neither visible to the copy \
-            nor in the newest binlog files"
-            .into(),
-        fix: end_prepared(&xids),
-    })
+    Err(Error::waiting(
+        session.address().to_owned(),
+        format!("prepared XA transactions {}", names.join(", ")),
+        "XA COMMIT or XA ROLLBACK for each of these transactions, because their rows are neither visible to the copy \
+            nor in the newest binlog files",
+        end_prepared(&xids),
+    ))
 }
 
 /// Returns the error for a missing `XA RECOVER` privilege. The server's own message misleadingly suggests damaged data.
 fn missing_privilege(address: &str) -> Error {
-    Error::Unsuitable {
-        object: address.to_owned(),
-        found: "prepared XA transactions are not visible to this account, and applications use XA on this server".into(),
-        expected: "the XA_RECOVER_ADMIN privilege; without this privilege, the job would miss the rows of any XA transaction \
-            that is open when the job starts"
-            .into(),
-        fix: "GRANT XA_RECOVER_ADMIN ON *.* to the source account".into(),
-    }
+    Error::unsuitable(
+        address.to_owned(),
+        "prepared XA transactions are not visible to this account, and applications use XA on this server",
+        "the XA_RECOVER_ADMIN privilege; without this privilege, the job would miss the rows of any XA transaction \
+            that is open when the job starts",
+        "GRANT XA_RECOVER_ADMIN ON *.* to the source account",
+    )
 }

@@ -5,10 +5,9 @@
 
 use futures_util::future::BoxFuture;
 use peer_flow::error::{FlowError, refuse};
-use peer_replication::check::finding::Severity;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{TablePlan, TablesPlan};
-use peer_replication::diagnostic::{Disposition, Faults};
+use peer_replication::diagnostic::{Diagnostics, Disposition, Severity};
 use peer_replication::job::{JobSpec, Task};
 use peer_schema::sql::name::TableName;
 
@@ -66,8 +65,8 @@ pub fn plan_tables<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture
                 faults: Vec::new(),
                 own: tables.iter().map(JobTableInfo::from_table).collect(),
             },
-            Ok(Err(Faults(faults))) => TablesPlan::unknown(faults),
-            Err(error) => TablesPlan::unknown(vec![error.fault()]),
+            Ok(Err(Diagnostics(faults))) => TablesPlan::unknown(faults),
+            Err(error) => TablesPlan::unknown(vec![error.diagnostic()]),
         }
     })
 }

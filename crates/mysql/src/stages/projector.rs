@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use peer_flow::error::FlowError;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::{Action, Diagnostic, Remedy};
 use peer_replication::scope::{Projection, ProjectionError};
 use peer_replication::stream::{Chunk, Item, TransactionId, TxnPart};
 use peer_schema::row::{Change, Row, RowError};
@@ -16,7 +16,7 @@ use peer_schema::table::{SchemaId, TableSchema, is_computable};
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::error_fix::RESYNC;
+use crate::error_fix::log_full_rows;
 use crate::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::source::chunks::generated_values::fill;
 use crate::stages::source_start::schema_id;
@@ -36,7 +36,7 @@ struct Mapped {
     name: String,
     projection: Projection,
     /// Set if this peer's mask keys are not the target's. No row may then be sent, but a resynchronization may still begin.
-    wrong_key: Option<Fault>,
+    wrong_key: Option<Diagnostic>,
 }
 
 impl Mapped {
@@ -227,21 +227,20 @@ fn filter_queries<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Res
 fn projection_error(table: &Mapped, error: ProjectionError, gtid: &TransactionId) -> Error {
     match error {
         ProjectionError::Row(error) => Error::bad_row(&table.name, error),
-        error @ (ProjectionError::Lacks { .. } | ProjectionError::Enters) => Error::NotReplicable {
-            gtid: gtid.to_string(),
-            found: format!("{}: {error}", table.name).into(),
-            expected: "row images with all columns, because the table has a filter".into(),
-            fix: format!(
-                "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, or remove `where` from the job; then {RESYNC}"
-            ).into(),
-        },
-        error @ ProjectionError::Cascades => Error::NotReplicable {
-            gtid: gtid.to_string(),
-            found: format!("{}: {error}", table.name).into(),
-            expected: "a job that does not filter or transform this table or any table that references this table".into(),
-            fix: format!(
-                "remove `where`, `add`, `on_delete`, `merge` and `filter.skip` from the tables with this foreign key, and {RESYNC}"
-            ).into(),
-        },
+        error @ (ProjectionError::Lacks { .. } | ProjectionError::Enters) => Error::not_replicable(
+            gtid.to_string(),
+            format!("{}: {error}", table.name),
+            "row images with all columns, because the table has a filter",
+            log_full_rows().note("Also unset binlog_row_value_options, and let clients reconnect."),
+        ),
+        error @ ProjectionError::Cascades => Error::not_replicable(
+            gtid.to_string(),
+            format!("{}: {error}", table.name),
+            "a job that does not filter or transform this table or any table that references this table",
+            Action::edit_job(
+                "remove `where`, `add`, `on_delete`, `merge` and `filter.skip` from the tables with this foreign key",
+            )
+            .then(Remedy::Resync),
+        ),
     }
 }

@@ -9,7 +9,7 @@ use std::slice;
 use std::time::Duration;
 
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::scope::{JobScope, ScopeEffect, TableSelector, with_map};
 use peer_replication::stream::{
@@ -244,15 +244,13 @@ impl ScopeLookup {
         if !self.known_without_request(name).is_some_and(TableSchema::keeps_history) {
             return Ok(());
         }
-        Err(Error::refused(Fault::new(
+        Err(Error::refused(Diagnostic::new(
             ErrorCode::IncompatibleUpdate,
             format!("table {name}"),
             "that the update needs the source's current definition of the table, and so would skip the table's backlog",
             "no gap, because the target keeps the rows that are inserted and deleted in the backlog",
-            format!(
-                "to skip the backlog, run `peer resync JOB --table {name} --yes`. If the job can continue with the old rule, you can \
-                 instead run `peer revert` and `peer restart JOB`, and repeat the update when the job has caught up"
-            ),
+            Action::job_command("resync", &["--table", &name.to_string(), "--yes"])
+                .note("This skips the backlog. To keep its rows, use `peer revert` instead, and repeat the update when the job has caught up."),
         )))
     }
 

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use peer_flow::source::SourceHeartbeat;
 use peer_flow::timer::aligned_ticker;
-use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{ClusterId, Incarnation, JobId, JobName};
 use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -205,7 +205,7 @@ struct Poller {
     form: PositionForm,
     has_loop_guard: Arc<AtomicBool>,
     /// The address check's warning.
-    doubt: watch::Sender<Option<Redactable>>,
+    doubt: watch::Sender<Option<Diagnostic>>,
     out: watch::Sender<PollResult>,
 }
 

@@ -379,7 +379,7 @@ impl SourceStages<'_> {
 fn is_permanent(error: &Error) -> bool {
     matches!(
         error.code(),
-        ErrorCode::HistoryChanged | ErrorCode::SourceFailover | ErrorCode::Unsuitable
+        ErrorCode::HistoryChanged | ErrorCode::SourceFailover | ErrorCode::BinlogPurged | ErrorCode::Unsuitable
     )
 }
 

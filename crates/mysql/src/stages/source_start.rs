@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use peer_flow::disk::RelayLog;
 use peer_flow::error::FlowError;
-use peer_replication::check::finding::Severity;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{GuardContext, circular};
+use peer_replication::diagnostic::{Action, Remedy, Severity};
 use peer_replication::job::skip::SKIPS_MAX;
 use peer_replication::job::{DefinitionProgress, JobSpec, StartPoint, Task};
 use peer_replication::stream::{
@@ -24,7 +24,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
-use crate::error_fix::RESYNC;
 use crate::flavor::Flavor;
 use crate::preflight;
 use crate::schema::inspect;
@@ -203,7 +202,7 @@ pub(crate) async fn check_circular(
         }
         let has_precedence = circular::takes_precedence(&spec.name.0, session.server_uuid(), &upstream);
         if began.elapsed() >= STOP_TIMEOUT * if has_precedence { 2 } else { 1 } {
-            return Err(FlowError::from(finding.fault()));
+            return Err(FlowError::from(finding.clone()));
         }
         sleep(CHECK_INTERVAL).await;
     }
@@ -455,7 +454,7 @@ async fn check_form(session: &mut Session, spec: &JobSpec, progress: &Progress, 
     }
     let lacking = preflight::check_gtid_features(spec, flavor, form);
     if lacking.severity == Severity::Fail {
-        return Err(Error::refused(lacking.fault()));
+        return Err(Error::refused(lacking.clone()));
     }
     Ok(())
 }
@@ -488,12 +487,11 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
         }
         if may_fail_over && began.elapsed() >= CHECK_INTERVAL {
             // Return a retryable error, so that the job keeps trying. This server may catch up, or another server may come back.
-            return Err(Error::Failover {
-                found: format!("{} lacks {} that the job has applied", session.address(), missing.describe()).into(),
-                fix: "the job continues when that server has caught up; if the transactions are lost, see \
-                    docs/guides/source-failover.md"
-                    .into(),
-            });
+            return Err(Error::failover(
+                format!("{} lacks {} that the job has applied", session.address(), missing.describe()),
+                Action::manual("wait for that server to catch up")
+                    .note("If the transactions are lost for good, `peer resync` removes them from the target."),
+            ));
         }
         // A server cannot catch up on transactions that it originated. If it lacks some, its binlog was reset or it was restored
         // from a backup. The only exception is the most recent transactions, which may reach the target just before the server
@@ -516,10 +514,11 @@ async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Op
     };
     let reached = relay::coverage(log, session.server_uuid(), applied);
     check_purged(session, &reached).await.map_err(|error| match error {
-        Error::BinlogPurged { .. } => Error::Failover {
-            found: format!("{error}, and the relay log on this peer lacks those transactions").into(),
-            fix: format!("start the peer that previously ran the source task; if that peer's relay log was full, {RESYNC}"),
-        },
+        Error::BinlogPurged { .. } => Error::failover(
+            format!("{error}, and the relay log on this peer lacks those transactions"),
+            Action::manual("start the peer that previously ran the source task, and check that the error persists")
+                .then(Remedy::ResyncKeepingPosition),
+        ),
         other => other,
     })
 }
@@ -535,7 +534,6 @@ async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result
     Err(Error::BinlogPurged {
         address: session.address().to_owned(),
         missing: purged.describe(),
-        is_skippable: purged.transactions().is_some_and(|count| count <= SKIPS_MAX as u64),
     })
 }
 

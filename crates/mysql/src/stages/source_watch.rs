@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use peer_flow::source::SourceHeartbeat;
+use peer_replication::diagnostic::Action;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::stream::PositionForm;
@@ -49,14 +50,11 @@ pub(super) async fn start(
 }
 
 fn moved_backwards(spec: &JobSpec) -> Error {
-    Error::Failover {
-        found: format!(
+    Error::failover(
+        format!(
             "the position of {} has moved backwards, so its binary log was reset or the server was replaced",
             address(&spec.source.endpoint)
-        )
-        .into(),
-        fix: "wait for the job to reconnect. The job stops if the server's history no longer matches the transactions that were \
-             already applied"
-            .into(),
-    }
+        ),
+        Action::nothing("Replication reconnects, and stops if the server's history has changed."),
+    )
 }

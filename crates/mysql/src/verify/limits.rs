@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use peer_replication::diagnostic::Action;
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
@@ -27,10 +28,10 @@ pub(super) fn yield_timeout(reader: &ChunkReader) -> Error {
 }
 
 pub(super) fn too_many_differences(table: &TableSchema) -> Error {
-    Error::Unsuitable {
-        object: format!("table {}", table.name),
-        found: "too many differences to list for a table without a key".into(),
-        expected: "a key to identify the differing rows".into(),
-        fix: "run `peer resync` for the table, because the source and the target differ".into(),
-    }
+    Error::unsuitable(
+        format!("table {}", table.name),
+        "too many differences to list for a table without a key",
+        "a key to identify the differing rows",
+        Action::job_command("resync", &["--table", &table.name.to_string()]),
+    )
 }

@@ -317,12 +317,12 @@ impl RowDigester {
         // Check the size again, because the read always returns at least one row, even if that row exceeds the limit.
         let bytes = |rows: &Vec<Row>| rows.iter().map(|row| row.0.len() as u64).sum::<u64>();
         let Some(rows) = rows.filter(|rows| bytes(rows) <= CONTENT_BYTES_MAX) else {
-            return Err(Error::Unsuitable {
-                object: format!("a row of table {}", table.name),
-                found: format!("more than {CONTENT_BYTES_MAX} bytes").into(),
-                expected: "a row that fits in a message between two peers".into(),
-                fix: "`--repair apply` repairs such rows too".into(),
-            });
+            return Err(Error::unsuitable(
+                format!("a row of table {}", table.name),
+                format!("more than {CONTENT_BYTES_MAX} bytes"),
+                "a row that fits in a message between two peers",
+                "`--repair apply` repairs such rows too",
+            ));
         };
         let on_target = |row: Row| match &self.projection {
             Some(projection) => (projection.row(row, Some(unix_us()))).map_err(|error| Error::bad_row(&table.name, error)),

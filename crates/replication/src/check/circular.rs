@@ -12,9 +12,10 @@ use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 
 use crate::apply::conflict::{OnConflict, RowCheck};
-use crate::check::finding::{Check, Finding, Severity};
+use crate::check::finding::Check;
 use crate::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Diagnostic, Severity};
 use crate::job::database::DatabaseSpec;
 use crate::job::spec::{JobSpec, StartPoint};
 use crate::scope::fan_in::{Overlap, RowSubset};
@@ -296,7 +297,7 @@ pub fn rings_with(
 }
 
 /// Returns the finding for a job's rings: a failure if rows will loop or be lost in a ring, and a warning if they might.
-pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
+pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Diagnostic {
     let job = &spec.name.0;
     let has_guard = spec.has_loop_guard();
     let (renamed, same): (Vec<&Ring>, Vec<&Ring>) = rings.iter().partition(|ring| ring.other_name.is_some());
@@ -329,7 +330,7 @@ pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     LOOPS.ok(format!("{found}; all of them have a loop guard"))
 }
 
-fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Finding {
+fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Diagnostic {
     let closed: Vec<&Ring> = rings
         .iter()
         .copied()
@@ -353,9 +354,7 @@ fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Finding {
         describe_rings(&spec.name.0, &named),
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
         format!(
-            "{for_dtle}set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
-             (docs/guides/two-way.md). Alternatively, exclude the table from one of the jobs with \
-             [[exclude]]. If the direction of replication has changed, run `peer purge {other}` instead"
+            "{for_dtle}set loop = \"guard\" under [sink] in all of these jobs; if the direction has changed, run `peer purge {other}` instead"
         ),
     )
 }
@@ -363,7 +362,7 @@ fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Finding {
 /// Rejects a job with a loop guard if a change could reach a server by two paths, as in a full mesh, and so be applied twice.
 /// Renames are not followed, so only jobs that replicate the table under the same name are considered. Returns `None` if there is
 /// at most one path.
-pub fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Option<Finding> {
+pub fn duplicate_path(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Option<Diagnostic> {
     let others = others
         .iter()
         .map(|other| &other.spec)

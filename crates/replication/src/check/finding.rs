@@ -1,44 +1,12 @@
-//! One line of `peer check`: what was checked, what was found, what was expected, and the SQL that fixes it.
+//! Builds the diagnostics of `peer check`: what was checked, what was found, what was expected, and the SQL that fixes it.
 //!
 //! Created by `peer_mysql::preflight`, sent to the peer that requested the check, and printed by `commands::job::check`.
 
-use serde::{Deserialize, Serialize};
+use serde::{Serialize, Serializer};
 
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::{Fault, Faults};
 use crate::diagnostic::redactable::Redactable;
-
-/// The severity of a finding, in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum Severity {
-    Ok,
-    /// The job can run, but an operator should know about the finding.
-    Warn,
-    #[strum(serialize = "FAIL")]
-    Fail,
-}
-
-impl Severity {
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    pub id: ErrorCode,
-    pub severity: Severity,
-    pub object: String,
-    pub found: Redactable,
-    pub expected: String,
-    /// The statement or change that fixes the problem; empty if the check passed.
-    pub fix: Redactable,
-    /// A warning that nobody has to act on. `peer check` prints it, and `peer submit` does not.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_advice: bool,
-}
+use crate::diagnostic::{Action, Diagnostic, Diagnostics, Severity};
 
 /// What is being checked: the code and the object that all outcomes of one check share.
 #[derive(Clone, Copy, Debug)]
@@ -52,16 +20,16 @@ impl<'a> Check<'a> {
         Self { id, object }
     }
 
-    pub fn ok(self, found: impl Into<String>) -> Finding {
+    pub fn ok(self, found: impl Into<String>) -> Diagnostic {
         let found: String = found.into();
         self.finding(Severity::Ok, &found, &found, "")
     }
 
-    pub fn warn(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Redactable>) -> Finding {
+    pub fn warn(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Action>) -> Diagnostic {
         self.finding(Severity::Warn, found, expected, fix)
     }
 
-    pub fn fail(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Redactable>) -> Finding {
+    pub fn fail(self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Action>) -> Diagnostic {
         self.finding(Severity::Fail, found, expected, fix)
     }
 
@@ -70,38 +38,41 @@ impl<'a> Check<'a> {
         severity: Severity,
         found: impl Into<Redactable>,
         expected: impl Into<String>,
-        fix: impl Into<Redactable>,
-    ) -> Finding {
-        Finding {
-            id: self.id,
+        fix: impl Into<Action>,
+    ) -> Diagnostic {
+        Diagnostic {
             severity,
-            object: self.object.to_owned(),
-            found: found.into(),
-            expected: expected.into(),
-            fix: fix.into(),
-            is_advice: false,
+            ..Diagnostic::new(self.id, self.object, found, expected, fix)
         }
     }
 }
 
-impl Finding {
-    #[must_use]
-    pub fn into_advice(self) -> Self {
-        Self { is_advice: true, ..self }
-    }
-
-    /// Converts a fault into a failed finding.
-    pub fn from_fault(fault: Fault) -> Self {
-        Check::new(fault.code, &fault.object).fail(fault.found, fault.expected, fault.fix)
-    }
-
-    pub fn fault(&self) -> Fault {
-        Fault::new(self.id, &self.object, &self.found, &self.expected, &self.fix)
-    }
+/// Returns the findings with a severity of at least `least`.
+pub fn faults(findings: &[Diagnostic], least: Severity) -> Diagnostics {
+    let bad = findings.iter().filter(|finding| finding.severity >= least);
+    Diagnostics(bad.cloned().collect())
 }
 
-/// Converts the findings with a severity of at least `least` into faults.
-pub fn faults(findings: &[Finding], least: Severity) -> Faults {
-    let bad = findings.iter().filter(|finding| finding.severity >= least);
-    Faults(bad.map(Finding::fault).collect())
+/// The JSON of a check's result, where the code is also named `id`.
+#[derive(Serialize)]
+struct WithId<'a> {
+    id: ErrorCode,
+    #[serde(flatten)]
+    finding: &'a Diagnostic,
+}
+
+pub(crate) fn serialize_with_id<S: Serializer>(finding: &Diagnostic, serializer: S) -> Result<S::Ok, S::Error> {
+    WithId {
+        id: finding.code,
+        finding,
+    }
+    .serialize(serializer)
+}
+
+/// Serializes the results of checks, whose code is also named `id` in JSON.
+pub fn serialize_with_ids<S: Serializer>(findings: &[Diagnostic], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(findings.iter().map(|finding| WithId {
+        id: finding.code,
+        finding,
+    }))
 }

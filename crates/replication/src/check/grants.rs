@@ -10,8 +10,8 @@ use peer_schema::sql::name::quoted;
 use serde::{Deserialize, Serialize};
 
 use crate::cutover::failback::failback;
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::job::database::{DatabaseSpec, address};
 use crate::job::kafka::commands::acl_commands;
 use crate::job::kafka::sink::KafkaSink;
@@ -289,7 +289,7 @@ impl AccountGrants {
     ///
     /// # Errors
     /// The job needs a grant that would include a system schema.
-    pub fn to_apply(&self, optional: &[GrantRequirement]) -> Result<Vec<String>, Fault> {
+    pub fn to_apply(&self, optional: &[GrantRequirement]) -> Result<Vec<String>, Diagnostic> {
         let mut applied = Vec::new();
         // The other statements would create the account and replace its password.
         for GrantStatement { sql, need, .. } in self.statements.iter().filter(|statement| statement.sql.starts_with("GRANT ")) {
@@ -301,7 +301,7 @@ impl AccountGrants {
                 | GrantRequirement::Sometimes
                 | GrantRequirement::CheckOnly => {}
                 GrantRequirement::Unconfined => {
-                    return Err(Fault::new(
+                    return Err(Diagnostic::new(
                         ErrorCode::GrantOnSystemSchema,
                         format!("account {} on {}", self.account, self.address),
                         format!("the job's patterns need `{sql}`, which includes a system schema"),

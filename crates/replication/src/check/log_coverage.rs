@@ -2,8 +2,9 @@
 
 use peer_schema::printable::abbreviated_list;
 
-use crate::check::finding::{Check, Finding};
+use crate::check::finding::Check;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Action, Diagnostic, Remedy};
 
 /// The settings of a server that keep changes out of its binary log.
 #[derive(Clone, Debug, Default)]
@@ -49,11 +50,11 @@ impl SchemaFilter {
 
 impl LogSettings {
     /// Checks the settings for a job that reads `schemas`. If the job has a loop guard, `marks` is its meta schema.
-    pub fn findings(&self, schemas: &[String], marks: Option<&str>) -> [Finding; 2] {
+    pub fn findings(&self, schemas: &[String], marks: Option<&str>) -> [Diagnostic; 2] {
         [self.filters(schemas, marks), self.check_replication(marks)]
     }
 
-    fn filters(&self, schemas: &[String], marks: Option<&str>) -> Finding {
+    fn filters(&self, schemas: &[String], marks: Option<&str>) -> Diagnostic {
         let check = Check::new(ErrorCode::BinlogFilter, "binlog filters of the source");
         if self.binlog_filter.is_empty() {
             return check.ok("none");
@@ -73,20 +74,20 @@ impl LogSettings {
             "a filter that keeps changes to {} out of the binary log",
             abbreviated_list(&dropped)
         );
-        let fix = format!("{fix}. If the job has already run, {RECOVERY}");
+        let fix = Action::manual(fix).then(Remedy::ResyncKeepingPosition);
         check.fail(found, "every change in the binary log", fix)
     }
 
-    fn check_replication(&self, marks: Option<&str>) -> Finding {
+    fn check_replication(&self, marks: Option<&str>) -> Diagnostic {
         let check = Check::new(ErrorCode::UnloggedReplication, "native replication into the source");
         let (found, fix) = match marks {
             _ if self.has_unlogged_replication => (
                 "log_replica_updates = OFF".to_owned(),
-                format!("restart the server with log_replica_updates = ON. If the job has already run, {RECOVERY}"),
+                Action::manual("restart the server with log_replica_updates = ON").then(Remedy::ResyncKeepingPosition),
             ),
             Some(schema) if self.replica_filter.drops(schema) => (
                 format!("a replication filter that ignores {schema}, where the loop guard stores its origin markers"),
-                format!("change the filter so that the replica applies {schema}, or read from the primary"),
+                Action::manual(format!("change the filter so that the replica applies {schema}")),
             ),
             _ => return check.ok("none, or logged"),
         };
@@ -94,12 +95,10 @@ impl LogSettings {
     }
 }
 
-const RECOVERY: &str = "changes are missing from the target: run `peer resync JOB`";
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::finding::Severity;
+    use crate::diagnostic::Severity;
 
     #[test]
     fn filter_fails_only_if_it_drops_needed_schema() {

@@ -19,6 +19,6 @@ pub use guard_context::GuardContext;
 pub use log_coverage::{LogSettings, SchemaFilter};
 pub use report::{
     CheckLine, CheckPart, CheckReport, CheckRequest, Checks, ClockReading, ConnectFailure, OnMissingTables, OtherJobs,
-    ReplicaIds, ServerFacts, Side, SourceFacts, TableFacts,
+    ReplicaIds, ServerFacts, SourceFacts, TableFacts,
 };
 pub use table_plan::{ColumnPlan, TablePlan, TablesPlan};

@@ -11,8 +11,9 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::check::finding::{Check, Finding, Severity};
+use crate::check::finding::Check;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Diagnostic, Severity};
 use crate::job::spec::{JobSpec, SinkSpec};
 use crate::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
 use crate::scope::matcher::{Matcher, may_map_to};
@@ -166,7 +167,7 @@ fn fold_case(name: &TableName) -> String {
 }
 
 /// Returns the findings about other jobs that write to this job's target tables. Only the jobs in `visible` are named.
-pub fn findings(own: &[JobTableInfo], writers: &[OverlappingTable], visible: &JobPattern) -> Vec<Finding> {
+pub fn findings(own: &[JobTableInfo], writers: &[OverlappingTable], visible: &JobPattern) -> Vec<Diagnostic> {
     let (clashes, doubts) = collisions(own, writers);
     let mut findings = Vec::new();
     findings.extend(collision_finding(Severity::Fail, &clashes, visible));
@@ -183,7 +184,7 @@ pub fn findings(own: &[JobTableInfo], writers: &[OverlappingTable], visible: &Jo
 }
 
 /// Returns the finding that the target could not be queried, so that only the job table was checked.
-pub fn target_unavailable(reason: &str) -> Finding {
+pub fn target_unavailable(reason: &str) -> Diagnostic {
     OTHER_JOBS.warn(
         format!("peer's meta tables on the target could not be checked: {reason}"),
         "access to the meta tables, which are the only record of other clusters' jobs",
@@ -239,8 +240,10 @@ fn collisions<'a>(
     (certain, doubtful)
 }
 
-fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible: &JobPattern) -> Option<Finding> {
-    let first = clashes.first()?;
+fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible: &JobPattern) -> Option<Diagnostic> {
+    if clashes.is_empty() {
+        return None;
+    }
     let mut found: Vec<String> = clashes
         .iter()
         .take(SHOWN_MAX)
@@ -253,13 +256,7 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible:
         severity,
         found.join(", "),
         "only one job per target table, unless the keys that the jobs write cannot collide",
-        format!(
-            "to merge tables whose keys overlap, {ORIGIN_FIX}. \
-             Otherwise rename the tables with `to`, or restrict the key range with `where` in both jobs. If you know that the keys never \
-             overlap, set merge = true in both jobs' [[tables]] entries instead; jobs with different meta schemas always need \
-             that. If the other job is no longer needed, run `peer purge {}`",
-            visible.reveal(&first.job, &first.job)
-        ),
+        format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap"),
     ))
 }
 

@@ -12,30 +12,13 @@ use peer_schema::table::{Column, RowKey, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::check::circular::{Ring, Upstream};
-use crate::check::finding::{Finding, Severity};
 use crate::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::{Fault, Faults};
+use crate::diagnostic::{Diagnostic, Diagnostics, Severity, Side};
 use crate::job::spec::{JobSpec, Task};
 use crate::job::update_plan::Recheck;
 use crate::scope::selection::choose_one;
 use crate::text::job_pattern::JobPattern;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum Side {
-    Source,
-    Target,
-    #[default]
-    Cluster,
-}
-
-impl Side {
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -112,7 +95,7 @@ pub struct CheckReport {
     /// Why the peer cannot reach the source. In a response to `CheckPart::Reach`, `None` means that it can.
     pub source_lost: Option<ConnectFailure>,
     pub target_lost: Option<ConnectFailure>,
-    pub findings: Vec<Finding>,
+    pub findings: Vec<Diagnostic>,
     /// The facts from the source that the checks of the target need.
     pub source: Option<SourceFacts>,
     /// SHA-256 of the server's certificate. Set only for `CheckPart::Certificate`.
@@ -148,7 +131,7 @@ impl CheckRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectFailure {
-    pub fault: Fault,
+    pub fault: Diagnostic,
     /// Whether the server responded but refused the login, so that trying from another peer would not help.
     pub is_refused: bool,
 }
@@ -265,8 +248,8 @@ pub struct CheckLine {
     pub side: Side,
     /// Name of the peer that ran the check; empty if the check needed no peer.
     pub peer: String,
-    #[serde(flatten)]
-    pub finding: Finding,
+    #[serde(flatten, serialize_with = "crate::check::finding::serialize_with_id")]
+    pub finding: Diagnostic,
 }
 
 /// Checks that apply only to a new job: table selection, table support, the start position, existing rows on the target, and
@@ -291,7 +274,7 @@ const NEW_JOB_CHECKS: [ErrorCode; 13] = [
 pub struct Checks(pub Vec<CheckLine>);
 
 impl Checks {
-    pub fn add(&mut self, side: Side, peer: &str, findings: impl IntoIterator<Item = Finding>) {
+    pub fn add(&mut self, side: Side, peer: &str, findings: impl IntoIterator<Item = Diagnostic>) {
         let check = |finding| CheckLine {
             side,
             peer: peer.to_owned(),
@@ -308,7 +291,7 @@ impl Checks {
             Recheck::Tables => &[ErrorCode::StartPosition],
             Recheck::Everything => &[],
         };
-        self.0.retain(|check| !skipped.contains(&check.finding.id));
+        self.0.retain(|check| !skipped.contains(&check.finding.code));
         self
     }
 
@@ -319,15 +302,15 @@ impl Checks {
 
     /// Returns the failures that prevent submitting the job. Failed cluster checks are excluded, because a job can wait for a
     /// suitable peer.
-    pub fn refusals(&self) -> Faults {
+    pub fn refusals(&self) -> Diagnostics {
         let fails = |check: &&CheckLine| check.side != Side::Cluster && check.finding.severity == Severity::Fail;
-        Faults(self.0.iter().filter(fails).map(|check| check.finding.fault()).collect())
+        Diagnostics(self.0.iter().filter(fails).map(|check| check.finding.clone()).collect())
     }
 
     /// Returns all failures that prevent the job from running now, including failed cluster checks.
-    pub fn failures(&self) -> Faults {
+    pub fn failures(&self) -> Diagnostics {
         let failed = self.0.iter().filter(|check| check.finding.severity == Severity::Fail);
-        Faults(failed.map(|check| check.finding.fault()).collect())
+        Diagnostics(failed.map(|check| check.finding.clone()).collect())
     }
 
     /// Returns the warnings and failures to show to an operator when the job is accepted anyway.
@@ -392,8 +375,8 @@ mod tests {
         let json = serde_json::to_value(&check).expect("json");
         assert_eq!(
             json,
-            serde_json::json!({"side": "source", "peer": "sh-1", "id": "PEER1353", "severity": "ok", "object": "log_bin",
-                "found": "ON", "expected": "ON", "fix": ""})
+            serde_json::json!({"side": "source", "peer": "sh-1", "id": "PEER1353", "code": "PEER1353", "severity": "ok",
+                "object": "log_bin", "found": "ON", "expected": "ON", "fix": ""})
         );
     }
 }

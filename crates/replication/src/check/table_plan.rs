@@ -7,7 +7,7 @@ use peer_schema::table::{ColumnRole, Mask, TableSchema, TargetColumn};
 use serde::{Deserialize, Serialize};
 
 use crate::check::overlap::JobTableInfo;
-use crate::diagnostic::fault::Fault;
+use crate::diagnostic::Diagnostic;
 use crate::job::spec::JobSpec;
 use crate::scope::job_scope::{JobScope, ScopeEffect};
 
@@ -17,7 +17,7 @@ pub struct TablesPlan {
     /// The selected tables; `None` if they could not be determined.
     pub tables: Option<Vec<TablePlan>>,
     /// Why the tables could not be determined, or why the job would be rejected.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<Diagnostic>,
     /// The same tables in the same order, in the form needed to check whether they overlap with the tables of other jobs.
     pub own: Vec<JobTableInfo>,
 }
@@ -52,7 +52,7 @@ pub struct ColumnPlan {
 }
 
 impl TablesPlan {
-    pub fn unknown(faults: Vec<Fault>) -> Self {
+    pub fn unknown(faults: Vec<Diagnostic>) -> Self {
         Self {
             faults,
             ..Self::default()

@@ -10,7 +10,7 @@ use peer_schema::table::compatibility::can_store;
 use peer_schema::table::{Column, TableSchema};
 
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
+use crate::diagnostic::{Action, Diagnostic};
 use crate::scope::pattern::NamePattern;
 use crate::scope::selection::blame_former_masks;
 use crate::scope::selector::TableSelector;
@@ -18,31 +18,28 @@ use crate::scope::table_map::with_map;
 use crate::stream::schema_change::{Ddl, DdlStep};
 use crate::stream::scope_change::ScopeChange;
 
-const APPLY_UPDATE: &str = "run `peer submit --update FILE` and `peer restart JOB`";
-
 /// Checks a resolved schema change. `tables` are the job's tables before it.
 ///
 /// # Errors
 /// A column that the job would send unmasked may hold the values of a masked column.
-pub fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+pub fn check_ddl(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
     check_steps(ddl, tables, wanted).map_err(|fault| match fault.code {
         ErrorCode::MaskAtRisk if !wanted.selection.former.is_empty() => blame_former_masks(fault),
         _ => fault,
     })
 }
 
-fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
     let known = |name: &TableName| tables.iter().find(|table| table.name == *name);
     let mapped = || match ddl.resolved_table().map(|table| with_map(table.clone(), wanted, &[])) {
         // The sink reports any other fault, because it may skip the statement.
         Some(Err(faults)) => match faults.into_iter().find(|fault| fault.code == ErrorCode::InvalidTransform) {
             Some(fault) if !wanted.selection.former.is_empty() => Err(fault),
-            Some(fault) => Err(Fault {
-                fix: fault.fix.map(|fix| {
-                    format!(
-                        "{fix}, then {APPLY_UPDATE}. If the entry already fits the source's current table, run `peer resync JOB`"
-                    )
-                }),
+            Some(fault) => Err(Diagnostic {
+                fix: fault
+                    .fix
+                    .then_update()
+                    .note("If the entry already fits the current table, use `peer resync`."),
                 ..fault
             }),
             None => Ok(None),
@@ -91,7 +88,7 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
 ///
 /// # Errors
 /// Same as `check_ddl`.
-pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Fault> {
+pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: &TableSelector) -> Result<(), Diagnostic> {
     let after = change.scope.selector();
     let masked: Vec<&TableSchema> = tables.iter().filter(|known| !known.transforms().mask.is_empty()).collect();
     for new in change.copied.iter().map(|by| &by.table) {
@@ -122,7 +119,7 @@ fn check_after_gap(
     known: Option<&TableSchema>,
     masked: &[&TableSchema],
     change: &ScopeChange,
-) -> Result<(), Fault> {
+) -> Result<(), Diagnostic> {
     let is_part_of = |part: &TableSchema, whole: &TableSchema| {
         part.columns
             .iter()
@@ -161,7 +158,7 @@ fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
 ///
 /// # Errors
 /// Same as `check_ddl`.
-pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Diagnostic> {
     let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
     exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
 }
@@ -170,11 +167,11 @@ pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Resul
 ///
 /// # Errors
 /// The columns have another order, so they may have exchanged their names.
-pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Fault> {
+pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Diagnostic> {
     if has_same_order(table, live) {
         return Ok(());
     }
-    Err(Fault::new(
+    Err(Diagnostic::new(
         ErrorCode::MaskAtRisk,
         format!("table {}", table.name),
         "columns in another order than the job knows, so that an unmasked name may now hold masked values",
@@ -187,7 +184,7 @@ pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Fau
 ///
 /// # Errors
 /// The table lacks one of the masks that the job has for it.
-pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), Fault> {
+pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
     if wanted.selection.rules.iter().all(|rule| rule.transforms.mask.is_empty()) {
         return Ok(());
     }
@@ -208,7 +205,7 @@ pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), 
     if wanted.choice(&table.name).is_some() && !is_alias && expected.is_some_and(|expected| shown(&expected) == shown(table)) {
         return Ok(());
     }
-    Err(Fault::new(
+    Err(Diagnostic::new(
         ErrorCode::MaskAtRisk,
         format!("table {}", table.name),
         "a request to read the table without the masks that the job has now",
@@ -217,7 +214,7 @@ pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), 
     ))
 }
 
-fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Fault> {
+fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Diagnostic> {
     let masked = &before.transforms().mask;
     // A tool copies the rows itself, so the log does not show which column received those of a column that it has changed.
     let is_moved = is_by_tool && masked.keys().any(|name| has_name(&intent.dropped_columns, name));
@@ -230,7 +227,7 @@ fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
 }
 
 /// Without the statement, a clear column is known to be harmless only if it was clear before, and has kept its order.
-fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Fault> {
+fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Diagnostic> {
     if before.transforms().mask.is_empty() {
         return Ok(());
     }
@@ -249,7 +246,7 @@ fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Fault
 
 /// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
 /// a rule names it.
-fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Fault> {
+fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
     if is_named(new, wanted) {
         return Ok(());
     }
@@ -266,13 +263,11 @@ fn is_named(table: &TableSchema, wanted: &TableSelector) -> bool {
     rule.is_some_and(|rule| matches!(rule.which.table, Some(NamePattern::Exact(_))))
 }
 
-fn require_rule(fault: Fault) -> Fault {
-    Fault {
-        fix: format!(
-            "exclude the table, or add a [[tables]] entry that names it, with or without masks, before the entry that \
-             selects it now; then {APPLY_UPDATE}"
-        )
-        .into(),
+fn require_rule(fault: Diagnostic) -> Diagnostic {
+    Diagnostic {
+        fix: Action::edit_job(
+            "add a [[tables]] entry that names the table, with or without masks, before the entry that selects it now",
+        ),
         ..fault
     }
 }
@@ -282,8 +277,8 @@ fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
     table.columns.iter().filter(is_clear)
 }
 
-fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Fault {
-    Fault::new(
+fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::MaskAtRisk,
         format!("table {}", after.name),
         format!(
@@ -291,10 +286,7 @@ fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Fault
             column.name, before.name
         ),
         "masked values only in masked columns",
-        format!(
-            "in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`, or exclude the \
-             table; then {APPLY_UPDATE}"
-        ),
+        Action::edit_job("in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`"),
     )
 }
 

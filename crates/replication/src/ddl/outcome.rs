@@ -9,7 +9,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableSchema, TableState, reshape};
 
 use crate::ddl::mask_guard;
-use crate::diagnostic::fault::Fault;
+use crate::diagnostic::Diagnostic;
 use crate::scope::selector::TableSelector;
 use crate::scope::table_map::with_map;
 use crate::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
@@ -230,7 +230,7 @@ impl DdlOutcome {
         pairs: &[(TableName, TableName)],
         moved: &[(TableName, Option<TableName>)],
         wanted: &TableSelector,
-    ) -> Result<(), Vec<Fault>> {
+    ) -> Result<(), Vec<Diagnostic>> {
         for (from, to) in moved {
             self.catalog.forget(from);
             if to.is_none() {
@@ -252,7 +252,7 @@ impl DdlOutcome {
     ///
     /// # Errors
     /// Same as `rename`.
-    pub fn repoint(&mut self, pairs: &[(TableName, TableName)], wanted: &TableSelector) -> Result<(), Vec<Fault>> {
+    pub fn repoint(&mut self, pairs: &[(TableName, TableName)], wanted: &TableSelector) -> Result<(), Vec<Diagnostic>> {
         let parent_after = |child: &TableName, parent: &TableName| {
             let pair = pairs.iter().find(|(from, _)| from == parent && from != child);
             pair.map_or(parent, |(_, to)| to).clone()
@@ -265,7 +265,7 @@ impl DdlOutcome {
         wanted: &TableSelector,
         name_after: impl Fn(&TableName) -> TableName,
         parent_after: impl Fn(&TableName, &TableName) -> TableName,
-    ) -> Result<(), Vec<Fault>> {
+    ) -> Result<(), Vec<Diagnostic>> {
         let moved =
             |table: &TableSchema| reshape::moved(table, &name_after(&table.name), |parent| parent_after(&table.name, parent));
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(&self.gtid)) {

@@ -129,6 +129,9 @@ error_codes! {
     HistoryChanged = 1323,
     ProgressLost = 1324,
     StatementForbidden = 1325,
+    BinlogPurged = 1326,
+    TargetTableMissing = 1327,
+    UntrustedCreator = 1328,
 
     // Checks that a job must pass
     DatabaseLogin = 1351,

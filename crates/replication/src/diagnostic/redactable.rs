@@ -7,7 +7,6 @@
 use std::fmt;
 use std::ops::Deref;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -78,16 +77,6 @@ impl Redactable {
     #[must_use]
     pub fn map(&self, edit: impl Fn(&str) -> String) -> Self {
         Self::new(edit(self.as_str()), edit(self.reveal()))
-    }
-
-    /// Calls `describe` on the redacted and on the revealed form of `value`, and combines the results. `describe` can therefore
-    /// format `Redactable` fields as ordinary text.
-    pub fn describing<T: Serialize + DeserializeOwned>(value: &T, describe: impl Fn(&T) -> String) -> Self {
-        let redacted = describe(value);
-        match rendered(value, Audience::Operator).and_then(|json| serde_json::from_value(json).ok()) {
-            Some(revealed) => Self::new(redacted, describe(&revealed)),
-            None => redacted.into(),
-        }
     }
 
     pub fn join(parts: &[Self], separator: &str) -> Self {
@@ -234,7 +223,7 @@ mod tests {
 
     #[test]
     fn derived_text_inherits_sensitivity() {
-        let described = Redactable::describing(&conflict(), |text| format!("paused: {text}"));
+        let described = redactable!("paused: {}", conflict());
         let joined = Redactable::join(&[described, conflict().map(str::to_uppercase)], "; ");
         assert_eq!(joined, "paused: row [redacted] of s.t; ROW [REDACTED] OF S.T");
         assert_eq!(joined.reveal(), "paused: row id = 17 of s.t; ROW ID = 17 OF S.T");

@@ -3,8 +3,8 @@
 use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::ddl::policy::DdlPolicy;
+use crate::diagnostic::Remedy;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::job::remedy::Remedy;
 use crate::job::spec::JobSpec;
 use crate::scope::rule::TableRule;
 
@@ -33,21 +33,25 @@ const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
 ];
 
 /// Whether an operator who resynchronizes a job that has stopped with this error thereby gives up its position.
-pub fn needs_new_position(code: ErrorCode, remedy: Option<&Remedy>) -> bool {
+pub fn needs_new_position(code: ErrorCode, remedy: Option<Remedy>) -> bool {
     match remedy {
         Some(Remedy::Resync) => true,
-        Some(Remedy::ResyncTable { .. }) => false,
-        Some(Remedy::Approve | Remedy::Unknown) | None => NEEDS_NEW_POSITION.contains(&code),
+        Some(Remedy::ResyncTable | Remedy::ResyncKeepingPosition) => false,
+        Some(Remedy::Automatic | Remedy::Approve | Remedy::Password | Remedy::Skip | Remedy::Unknown) | None => {
+            NEEDS_NEW_POSITION.contains(&code)
+        }
     }
 }
 
 /// Whether a job that meets this error in the backlog of `peer resync JOB` skips the rest of that backlog instead of stopping. No
 /// operator has seen the error, so it must not be one that protects a mask or asks for a decision.
-pub fn is_skipped_after(code: ErrorCode, remedy: Option<&Remedy>, spec: &JobSpec, tables: &[TableSchema]) -> bool {
+pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec, tables: &[TableSchema]) -> bool {
     let is_obstacle = match code {
         // Both sites must resolve concurrent changes in the same way.
         ErrorCode::RowConflict => !spec.has_loop_guard() || remedy.is_some(),
         ErrorCode::StatementRefused
+        | ErrorCode::TargetTableMissing
+        | ErrorCode::BinlogPurged
         | ErrorCode::Unsuitable
         | ErrorCode::UnreadableRow
         | ErrorCode::NotReplicable
@@ -55,7 +59,7 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<&Remedy>, spec: &JobSpec
         | ErrorCode::DdlFailed
         | ErrorCode::SourceTable
         | ErrorCode::RowTooLarge
-        | ErrorCode::XaTooLarge => remedy != Some(&Remedy::Approve),
+        | ErrorCode::XaTooLarge => remedy != Some(Remedy::Approve),
         _ => false,
     };
     // Only the statements in the backlog reveal where the values of a masked column have gone.
@@ -84,8 +88,8 @@ mod tests {
     #[test]
     fn masks_and_approvals_still_stop_the_job() {
         let is_skipped = |code, remedy| is_skipped_after(code, remedy, &spec("orders"), &[]);
-        assert!(is_skipped(ErrorCode::NotReplicable, Some(&Remedy::Resync)));
-        assert!(!is_skipped(ErrorCode::NotReplicable, Some(&Remedy::Approve)));
+        assert!(is_skipped(ErrorCode::NotReplicable, Some(Remedy::Resync)));
+        assert!(!is_skipped(ErrorCode::NotReplicable, Some(Remedy::Approve)));
         for code in [ErrorCode::MaskAtRisk, ErrorCode::InvalidTransform, ErrorCode::DdlPaused] {
             assert!(!is_skipped(code, None), "{code:?}");
         }

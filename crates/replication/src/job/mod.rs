@@ -1,14 +1,15 @@
 //! A job: the spec that an operator submits, what a change to it means, and the status that its tasks report.
 
+pub mod advice;
 pub mod backlog;
 pub mod database;
 pub mod document;
+mod error_report;
 pub mod job_file;
 pub mod kafka;
 mod key;
 pub mod pair;
 mod policy;
-mod remedy;
 mod resolve_request;
 mod schema;
 mod setting;
@@ -18,9 +19,9 @@ pub mod spec_diff;
 pub(crate) mod status;
 pub mod update_plan;
 
+pub use error_report::{ErrorRepetition, ErrorReport};
 pub use key::{JobKey, KeyTable, KeyType};
 pub use policy::{Policy, RESCHEDULE_ATTEMPTS_MAX, ReschedulePolicy, RestartPolicy};
-pub use remedy::Remedy;
 pub use resolve_request::ResolveRequest;
 pub use schema::json_schema;
 pub use setting::Setting;
@@ -30,7 +31,7 @@ pub use spec::{
     Task, ThreadLimit, source_endpoint, target_endpoint,
 };
 pub use status::{
-    Activity, CopySuspension, DefinitionProgress, DurablePosition, ErrorRepetition, ErrorReport, LargeTransaction, LockHolder,
-    LockWait, PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork,
-    SourcePhase, SourceStatus, TableCopyState, TableProgress, TaskTotals,
+    Activity, CopySuspension, DefinitionProgress, DurablePosition, LargeTransaction, LockHolder, LockWait, PreparedStatus,
+    PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork, SourcePhase, SourceStatus,
+    TableCopyState, TableProgress, TaskTotals,
 };

@@ -4,13 +4,13 @@
 //! Checked whenever one of the jobs is checked or gets a new version.
 
 use crate::apply::conflict::{OnConflict, RowCheck};
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::ids::JobName;
 use crate::job::spec::JobSpec;
 
 /// Validates a job's two-way settings without its reverse job. Returns `None` if they are valid.
-pub fn validate(spec: &JobSpec) -> Option<Fault> {
+pub fn validate(spec: &JobSpec) -> Option<Diagnostic> {
     let sink = spec.sink.as_mysql()?;
     let is_filtered = !spec.selection.skip.is_empty()
         || spec
@@ -45,7 +45,7 @@ pub fn validate(spec: &JobSpec) -> Option<Fault> {
 
 /// Returns why a job is incompatible with `reverse`, its `reverse_job`; `None` if they are compatible. A job that pauses on
 /// conflicts resolves none, so it is compatible with every policy.
-pub fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
+pub fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Diagnostic> {
     let own = spec.sink.as_mysql()?;
     let name = &reverse.name;
     let other = match reverse.require_mysql("`reverse_job`") {
@@ -84,9 +84,9 @@ pub fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
 
 /// Returns the fault for purging a job while its reverse job runs. `reverse` relies on this job's progress to detect conflicts,
 /// so after the purge it would treat every change on its target as concurrent.
-pub fn needed_by_reverse_error(job: &JobName, reverse: &JobName) -> Fault {
+pub fn needed_by_reverse_error(job: &JobName, reverse: &JobName) -> Diagnostic {
     let fix = format!("run `peer stop {reverse}` first; then purge that job too, or remove its `reverse_job`");
-    Fault::new(
+    Diagnostic::new(
         ErrorCode::ConflictPolicyMismatch,
         format!("job {job}"),
         format!("job {reverse} is running and names this job as its `reverse_job`"),
@@ -95,8 +95,8 @@ pub fn needed_by_reverse_error(job: &JobName, reverse: &JobName) -> Fault {
     )
 }
 
-fn fault(spec: &JobSpec, found: String, fix: String) -> Fault {
-    Fault::new(
+fn fault(spec: &JobSpec, found: String, fix: String) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::ConflictPolicyMismatch,
         format!("conflict policy of job {}", spec.name),
         found,

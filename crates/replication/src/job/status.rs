@@ -8,12 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::apply::commit_sizes::RecentCommits;
 use crate::apply::row_by_row::RowByRow;
 use crate::apply::writer_limit::WriterLimit;
-use crate::diagnostic::disposition::Disposition;
-use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::redactable::Redactable;
 use crate::ids::{Epoch, NodeId, Seq};
-use crate::job::remedy::Remedy;
 use crate::link::wait_clock::WaitTime;
 use crate::scope::job_scope::JobScope;
 use crate::stream::binlog_position::BinlogPosition;
@@ -114,9 +111,7 @@ pub struct SinkStatus {
     pub phase: SinkPhase,
     /// Why the sink is blocked; `None` if it is not. The reason is either the source task's last error, or that no peer is
     /// eligible to run the source task.
-    pub reason: Option<Redactable>,
-    /// The code of the error that `reason` describes, if it describes one.
-    pub reason_code: Option<ErrorCode>,
+    pub reason: Option<Diagnostic>,
     /// The sink's epoch; 0 until it has acquired the fence.
     pub epoch: Epoch,
     pub source: Option<NodeId>,
@@ -355,78 +350,4 @@ pub struct DurablePosition {
     pub executed: String,
     /// Number of the last committed group.
     pub seq: u64,
-}
-
-/// An error as operators see it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorReport {
-    /// When the error occurred, by the reporting peer's wall clock, as RFC 3339 UTC. For display only.
-    pub at: String,
-    pub class: Disposition,
-    pub code: ErrorCode,
-    pub text: Redactable,
-    /// A shorter form of `text` for lists and headlines, if there is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub summary: Option<Redactable>,
-    /// The source transaction of a conflict.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gtid: Option<String>,
-    pub fix: Redactable,
-    /// What makes the job continue without a manual step, if anything does. `peer status` appends its commands to `fix`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<Remedy>,
-    /// The individual faults if there is a complete list, as after preflight checks; otherwise empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub faults: Vec<Fault>,
-    /// How often the error has occurred; `None` if only once.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub repeated: Option<ErrorRepetition>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorRepetition {
-    pub times: u64,
-    pub since: String,
-}
-
-impl ErrorReport {
-    pub fn brief(&self) -> &Redactable {
-        self.summary.as_ref().unwrap_or(&self.text)
-    }
-
-    /// Whether both reports describe the same error. The copy in a job's record may have a truncated text.
-    pub fn is_same(&self, other: &Self) -> bool {
-        self.code == other.code && (self.text == other.text || self.at == other.at)
-    }
-
-    /// Applies `edit` to `text` and `summary`.
-    pub fn edit_text(&mut self, edit: impl Fn(&str) -> String) {
-        self.text = self.text.map(&edit);
-        self.summary = self.summary.as_ref().map(|summary| summary.map(&edit));
-    }
-
-    pub fn since(&self) -> &str {
-        self.repeated.as_ref().map_or(&self.at, |repeated| &repeated.since)
-    }
-
-    pub fn times(&self) -> u64 {
-        self.repeated.as_ref().map_or(1, |repeated| repeated.times)
-    }
-
-    /// Appends this error to `errors`. If the list already contains the same error, the existing entry moves to the end and its
-    /// count increases.
-    pub fn add_to(mut self, errors: &mut Vec<Self>) {
-        if let Some(at) = errors
-            .iter()
-            .position(|known| known.code == self.code && known.text == self.text)
-        {
-            let known = errors.remove(at);
-            self.repeated = Some(ErrorRepetition {
-                times: known.times() + self.times(),
-                since: known.since().min(self.since()).to_owned(),
-            });
-            self.at = known.at.max(self.at);
-        }
-        errors.push(self);
-    }
 }

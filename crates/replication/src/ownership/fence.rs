@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 
 /// The fence has a newer epoch than the one that a task held, so another peer owns the job. Nothing was committed.
@@ -21,7 +22,14 @@ pub struct LostFence {
 }
 
 impl LostFence {
-    pub const FIX: &str = "No action needed: another peer owns the task.";
+    pub fn diagnostic(&self) -> Diagnostic {
+        Diagnostic::stating(
+            ErrorCode::FenceLost,
+            "target",
+            self.to_string(),
+            Action::nothing("Another peer owns the task."),
+        )
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -65,8 +73,12 @@ impl FenceRow {
     /// The `owner_name` of a fence that a cut-over has closed permanently. Peer names cannot contain a space.
     pub const RETIRED: &str = "peer switch";
 
-    pub const FOREIGN_PROGRESS_FIX: &str = "to leave the target to the other job, run `peer purge JOB`, which does not touch that \
-        progress. To take over from the other job, run `peer submit FILE --adopt`";
+    /// Wraps a sentence from [`Self::foreign_progress`]. Leaving the target to the other job loses nothing.
+    pub fn foreign_progress_diagnostic(sentence: &str) -> Diagnostic {
+        let fix = Action::job_command("purge", &[])
+            .note("This leaves the target to the other job; only a job that is submitted with --adopt takes it over.");
+        Diagnostic::stating(ErrorCode::ForeignProgress, "target", sentence, fix)
+    }
 
     /// Returns how much longer the owner counts as alive because of its last write; `None` if there is no such owner.
     pub fn owner_alive_for(&self) -> Option<Duration> {

@@ -13,8 +13,8 @@ use peer_schema::filter::{Comparison, Expr};
 use peer_schema::table::{Constant, TableSchema, Transforms};
 use serde::{Deserialize, Serialize};
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::scope::rule::SelectedTable;
 
 /// The maximum number of collisions to report. Merging a thousand tables would produce half a million colliding pairs,
@@ -45,8 +45,7 @@ pub struct RowSubset {
 }
 
 /// The advice for tables whose keys may collide.
-pub const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shard = { from = \"schema\", origin = true } }, \
-    with from = \"table\" or value = \"NAME\" if the schemas have the same name";
+pub const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shard = { from = \"schema\", origin = true } }";
 
 fn origin_of(transforms: &Transforms) -> BTreeMap<String, String> {
     let lowercase = |(name, value): (&str, &Constant)| (name.to_lowercase(), value.to_string().to_lowercase());
@@ -156,7 +155,7 @@ pub fn may_collide(is_merged: bool, rows: &RowSubset, key: Option<&[String]>, ot
 /// filters restrict a column to disjoint ranges, there is no fault. Instead, the column is added to each table's `apart`
 /// list, and must be part of the key. Names are compared case-sensitively, because only the target knows whether it folds
 /// case; preflight and the sink check that.
-pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
+pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Diagnostic> {
     let together = (0..chosen.len()).into_group_map_by(|at| chosen[*at].to.to_string());
     let subsets: Vec<_> = chosen.iter().map(RowSubset::from_selected).collect();
     let ranges: Vec<_> = subsets.iter().map(RowSubset::ranges).collect();
@@ -180,16 +179,12 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Fault> {
                 .map(|at| chosen[at].apart.push(column.clone()))
                 .into_iter()
                 .collect(),
-            None => faults.push(Fault::new(
+            None => faults.push(Diagnostic::new(
                 ErrorCode::TargetTableCollision,
                 format!("table {} on the target", one.to),
                 format!("two source tables, {} and {}", one.name, other.name),
                 "one source table per target table, because the keys of different source tables could collide",
-                format!(
-                    "to merge tables whose keys overlap, {ORIGIN_FIX}. Otherwise rename one of the tables with `to`, exclude one of \
-                     the tables with [[exclude]], or restrict the key range of both tables with `where`. If you know that their keys \
-                     never overlap, set merge = true in each table's [[tables]] entry instead"
-                ),
+                format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap"),
             )),
         }
     }

@@ -12,8 +12,8 @@ use peer_schema::sql::Charset;
 use peer_schema::table::{Column, ColumnKind, Mask, TableSchema};
 use ring::hmac;
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 
 /// The keys of hash masks, by the names of their secrets.
 #[derive(Clone, Default)]
@@ -40,18 +40,17 @@ impl MaskKeys {
 
     /// # Errors
     /// These are not the keys with which the target's rows of the table were hashed.
-    pub fn require_same(&self, table: &TableSchema) -> Result<(), Fault> {
+    pub fn require_same(&self, table: &TableSchema) -> Result<(), Diagnostic> {
         let secrets = table.transforms().secrets().join(", ");
         if secrets.is_empty() || self.fingerprint(table) == table.mask_fingerprint {
             return Ok(());
         }
-        Err(Fault::new(
+        Err(Diagnostic::new(
             ErrorCode::MaskAtRisk,
             format!("table {}", table.name),
             format!("the key in this peer's secret {secrets} differs from the one with which the target's values were hashed"),
             "the same key on every peer that runs the source task",
-            "copy the original secret to this peer and run `peer restart JOB`. To change the key, set it on every peer and run \
-             `peer resync JOB`",
+            "copy the original secret to this peer",
         ))
     }
 }

@@ -3,8 +3,8 @@
 //! The `regex` crate limits only the size of its result. Before that, it expands each character class, and folds the case of
 //! every character in the class if the pattern is case-insensitive. That takes milliseconds for a class such as `\p{Any}`.
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 
 /// Maximum total cost of a job's patterns. It allows 2,048 character classes, or 64 in case-insensitive patterns.
 pub const COST_MAX: usize = 2048;
@@ -46,8 +46,8 @@ pub fn check(pattern: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub fn too_expensive() -> Fault {
-    Fault::new(
+pub fn too_expensive() -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::TooManyPatterns,
         "the job's patterns",
         "too many character classes, such as \\w or [a-z]",

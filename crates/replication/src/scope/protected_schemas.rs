@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use peer_schema::sql::name::TableName;
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::scope::allowed_schemas::AllowedSchemas;
 use crate::scope::selection::SYSTEM_SCHEMAS;
 
@@ -69,9 +69,9 @@ impl ProtectedSchemas {
     ///
     /// # Errors
     /// The table's schema is protected, or the target's secret does not allow it.
-    pub fn check_writable(&self, table: &TableName) -> Result<(), Fault> {
+    pub fn check_writable(&self, table: &TableName) -> Result<(), Diagnostic> {
         if !self.allowed.allows(&table.schema) {
-            return Err(Fault::new(
+            return Err(Diagnostic::new(
                 ErrorCode::SecretUseForbidden,
                 format!("table {table} on the target"),
                 "a schema that the secret does not allow",
@@ -82,7 +82,7 @@ impl ProtectedSchemas {
         if !self.contains(&table.schema) {
             return Ok(());
         }
-        Err(Fault::new(
+        Err(Diagnostic::new(
             ErrorCode::ProtectedSchema,
             format!("table {table} on the target"),
             format!("schema `{}`, which belongs to the server or to peer", table.schema),

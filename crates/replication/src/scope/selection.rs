@@ -13,7 +13,7 @@ use peer_schema::table::{Mask, RowKind, combined_masks};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::{Fault, Faults};
+use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::scope::fan_in::collisions;
 use crate::scope::matcher::Matcher;
 use crate::scope::name_regex::NameRegex;
@@ -58,7 +58,7 @@ impl Selection {
     ///
     /// # Errors
     /// A pattern cannot be compiled, or there are too many.
-    pub fn compile(&self) -> Result<(), Faults> {
+    pub fn compile(&self) -> Result<(), Diagnostics> {
         let which = self.rules.iter().map(|rule| &rule.which).chain(&self.excludes);
         let patterns = which.clone().flat_map(|which| [Some(&which.schema), which.table.as_ref()]);
         let count = patterns
@@ -90,21 +90,22 @@ impl Selection {
 }
 
 /// Adds to a fault about masks that former masks may be its cause. Its new code lets `peer resync` leave the job's position.
-pub(crate) fn blame_former_masks(fault: Fault) -> Fault {
+pub(crate) fn blame_former_masks(fault: Diagnostic) -> Diagnostic {
     if !matches!(fault.code, ErrorCode::InvalidTransform | ErrorCode::MaskAtRisk) {
         return fault;
     }
-    let hint =
-        "The masks from before the last update still apply to the backlog; to skip the backlog instead, run `peer resync JOB`";
-    Fault {
+
+    Diagnostic {
         code: ErrorCode::InvalidTransform,
-        fix: fault.fix.map(|fix| format!("{fix}. {hint}")),
+        fix: fault
+            .fix
+            .note("The previous masks still apply to the backlog, which only `peer resync` skips."),
         ..fault
     }
 }
 
-pub fn too_many_patterns(count: usize) -> Fault {
-    Fault::new(
+pub fn too_many_patterns(count: usize) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::TooManyPatterns,
         "patterns in [[tables]] and [[exclude]]",
         count.to_string(),
@@ -133,7 +134,7 @@ pub fn choose(
     selection: &Selection,
     found: &[TableName],
     empty: EmptyRules,
-) -> Result<Vec<SelectedTable>, Faults> {
+) -> Result<Vec<SelectedTable>, Diagnostics> {
     let rules = rules_of(exact, selection);
     let excludes: Vec<Matcher<'_>> = selection.excludes.iter().map(matcher).collect::<Result<_, _>>()?;
     let is_excluded = |name: &TableName| excludes.iter().any(|exclude| exclude.captures(name).is_some());
@@ -167,7 +168,7 @@ pub fn choose(
             });
         }
         if !is_of_use && empty == EmptyRules::Refused {
-            faults.push(Fault::new(
+            faults.push(Diagnostic::new(
                 ErrorCode::NoTableSelected,
                 format!("tables {}", rule.which),
                 "no matching table on the source (excluded tables do not count)",
@@ -177,7 +178,7 @@ pub fn choose(
         }
     }
     faults.extend(collisions(&mut chosen));
-    Faults(faults).or(chosen)
+    Diagnostics(faults).or(chosen)
 }
 
 /// Returns the rules that match none of the chosen tables.
@@ -249,9 +250,9 @@ pub fn needs_exact_name(name: &TableName) -> bool {
     name.schema == "percona" && name.table == "checksums" || is_helper_table(&name.table)
 }
 
-fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Faults> {
+fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Diagnostics> {
     Matcher::new(pattern).map_err(|bad| {
-        Faults(vec![Fault::new(
+        Diagnostics(vec![Diagnostic::new(
             ErrorCode::NoTableSelected,
             format!("pattern `/{}/`", bad.pattern),
             bad.reason,

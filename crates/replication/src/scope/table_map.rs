@@ -10,8 +10,8 @@ use peer_schema::sql::name::{TableName, has_name, is_same_name};
 use peer_schema::table::target_table::definition;
 use peer_schema::table::{ColumnRole, MappedColumn, Mask, OnDelete, RowKind, TableMap, TableSchema, Transforms, combined_masks};
 
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::scope::masking::{ColumnMask, MaskKeys};
 use crate::scope::matcher::Matcher;
 use crate::scope::rule::{SelectedTable, TableRule};
@@ -22,7 +22,7 @@ use crate::scope::selector::TableSelector;
 ///
 /// # Errors
 /// Returns a fault for each column that does not exist, is required but not selected, or has a duplicate target name.
-pub fn map_of(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Result<Option<TableMap>, Vec<Fault>> {
+pub fn map_of(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Result<Option<TableMap>, Vec<Diagnostic>> {
     map_without(table, chosen, wanted, &[])
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn map_without(
     chosen: &SelectedTable,
     wanted: &TableSelector,
     left_out: &[String],
-) -> Result<Option<TableMap>, Vec<Fault>> {
+) -> Result<Option<TableMap>, Vec<Diagnostic>> {
     let (Some(former), Some(rule)) = (wanted.selection.former_masks(chosen), &chosen.rule) else {
         return map_by_rule(table, chosen, wanted, left_out);
     };
@@ -66,7 +66,7 @@ fn map_by_rule(
     chosen: &SelectedTable,
     wanted: &TableSelector,
     left_out: &[String],
-) -> Result<Option<TableMap>, Vec<Fault>> {
+) -> Result<Option<TableMap>, Vec<Diagnostic>> {
     let mut faults = Vec::new();
     let columns = columns(table, chosen, left_out, &mut faults);
     faults.extend(check_disjoint(table, &columns, chosen));
@@ -117,7 +117,7 @@ fn map_by_rule(
 ///
 /// # Errors
 /// Same as `map_of`.
-pub fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[String]) -> Result<TableSchema, Vec<Fault>> {
+pub fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[String]) -> Result<TableSchema, Vec<Diagnostic>> {
     let map = wanted
         .choice(&table.name)
         .map(|chosen| map_without(&table, &chosen, wanted, left_out));
@@ -126,7 +126,7 @@ pub fn with_map(mut table: TableSchema, wanted: &TableSelector, left_out: &[Stri
 }
 
 /// Returns the replicated columns; empty if the rule neither lists, renames nor transforms columns and `left_out` is empty.
-fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Fault>) -> Vec<MappedColumn> {
+fn columns(table: &TableSchema, chosen: &SelectedTable, left_out: &[String], faults: &mut Vec<Diagnostic>) -> Vec<MappedColumn> {
     let is_said = |rule: &&TableRule| {
         !rule.columns.is_empty() || !rule.to.columns.is_empty() || rule.transforms.changes_columns() || !left_out.is_empty()
     };
@@ -189,7 +189,7 @@ fn plain_columns(table: &TableSchema, chosen: &SelectedTable) -> Vec<String> {
 
 /// Returns the rule's transforms for this table, with the table's spelling of the masked columns. A masked column that is missing is
 /// always a fault, because it may have been renamed.
-fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Fault>) -> Transforms {
+fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Diagnostic>) -> Transforms {
     let Some(rule) = &chosen.rule else {
         return Transforms::default();
     };
@@ -208,7 +208,7 @@ fn transforms(table: &TableSchema, chosen: &SelectedTable, faults: &mut Vec<Faul
 }
 
 /// Returns a fault for each column that the table's rule would send although a later rule that also matches the table masks it.
-fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Vec<Fault> {
+fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelector) -> Vec<Diagnostic> {
     let Some(own) = &chosen.rule else { return Vec::new() };
     let matches = |rule: &&TableRule| Matcher::new(&rule.which).is_ok_and(|matcher| matcher.captures(&table.name).is_some());
     let masking = wanted.selection.rules.iter().filter(|rule| !rule.transforms.mask.is_empty());
@@ -217,7 +217,7 @@ fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelec
             && (own.columns.is_empty() || has_name(&own.columns, name))
             && own.transforms.mask_of(name).is_none()
     };
-    let fault = |rule: &TableRule, name: &String| Fault {
+    let fault = |rule: &TableRule, name: &String| Diagnostic {
         fix: "move the entry with the mask before the other one, because the first matching entry applies".into(),
         ..transform_fault(
             table,
@@ -234,7 +234,7 @@ fn hidden_masks(table: &TableSchema, chosen: &SelectedTable, wanted: &TableSelec
 }
 
 /// Returns a fault for each mask or added column that does not fit the table.
-fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
+fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
     let mut faults = Vec::new();
     let is_sent = |name: &str| {
         map.columns
@@ -272,7 +272,7 @@ fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
 }
 
 /// Returns why a replicated column cannot have this mask; `None` if it can.
-fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Option<Fault> {
+fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Option<Diagnostic> {
     let name = &column.name;
     let has_it = |index: &&Index| index.columns().any(|own| own == name);
     let unique = (table.definition.indexes.iter()).find(|index| index.is_unique() && has_it(index));
@@ -308,8 +308,8 @@ fn mask_fault(table: &TableSchema, column: &ColumnDefinition, mask: &Mask) -> Op
     Some(transform_fault(table, found, expected))
 }
 
-fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
-    Fault::new(
+fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::InvalidTransform,
         format!("columns of table {}", table.name),
         found,
@@ -320,11 +320,11 @@ fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Fault 
 
 /// Validates the mapping. Returns a fault for each of these: an omitted key column, an invalid filter, and a selected column
 /// whose definition refers to an omitted column.
-fn validate(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
+fn validate(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
     let is_chosen = |at: &usize| map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == *at);
     let key = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let missing = key.iter().filter(|at| !is_chosen(at));
-    let mut faults: Vec<Fault> = missing
+    let mut faults: Vec<Diagnostic> = missing
         .map(|at| {
             let found = format!(
                 "a column list without `{}`, which is part of the key",
@@ -340,7 +340,7 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
     if let Some(filter) = &map.filter
         && let Err(reason) = RowFilter::new(filter, table)
     {
-        faults.push(Fault::new(
+        faults.push(Diagnostic::new(
             ErrorCode::InvalidRowFilter,
             format!("`where` filter of table {}", table.name),
             reason,
@@ -360,7 +360,7 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
 
 /// Returns a fault for each `apart` column that is not part of the key, because two merged tables could then produce the same
 /// key.
-fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &SelectedTable) -> Vec<Fault> {
+fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &SelectedTable) -> Vec<Diagnostic> {
     let name_of = |at: &usize| {
         let mapped = columns.iter().find(|mapped| mapped.at == *at);
         mapped.map_or(&table.columns[*at].name, |mapped| &mapped.name).to_lowercase()
@@ -368,7 +368,7 @@ fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &Select
     let key: Vec<String> = table.key.iter().flat_map(|key| key.columns.iter().map(name_of)).collect();
     let is_loose = |column: &&String| !key.contains(column);
     let fault = |column: &String| {
-        Fault::new(
+        Diagnostic::new(
             ErrorCode::TargetTableCollision,
             format!("table {} on the target", chosen.to),
             format!(
@@ -393,8 +393,8 @@ fn column_names(table: &TableSchema) -> String {
     format!("names from this list: {}", names.join(", "))
 }
 
-fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Fault {
-    Fault::new(
+fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Diagnostic {
+    Diagnostic::new(
         ErrorCode::InvalidColumnSelection,
         format!("columns of table {}", table.name),
         found,

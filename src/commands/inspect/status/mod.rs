@@ -6,23 +6,19 @@
 pub(crate) mod headline;
 pub(crate) mod problem;
 
-use std::sync::LazyLock;
-
 use futures_util::future::join_all;
 use peer_cluster::access::Role;
 use peer_cluster::cutover::{Cutover, CutoverPhase};
 use peer_cluster::health::evaluation::JobHealth;
 use peer_cluster::health::{Desired, JobPhase, JobStages, JobSummary};
 use peer_cluster::job_table::merge::EffectiveState;
-use peer_cluster::job_table::{
-    HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, Register, RetryReport, TaskReport, remedy_commands,
-};
-use peer_cluster::membership::member::{name_of, with_names};
+use peer_cluster::job_table::{HistoryEntry, Hold, HoldKind, LastProgress, Register, RetryReport, TaskReport};
+use peer_cluster::membership::member::name_of;
 use peer_cluster::placement::Explanation;
 use peer_cluster::placement::ranking::Ranking;
 use peer_replication::cutover::SourceViolation;
-use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::address;
 use peer_replication::job::{
@@ -32,7 +28,6 @@ use peer_replication::job::{
 use peer_replication::redactable;
 use peer_replication::stream::retention::BinlogReport;
 use peer_replication::text::wall_time::{parse_rfc3339, rfc3339};
-use regex::Regex;
 use serde::ser::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -44,10 +39,11 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::history::ConcurrentView;
-use crate::commands::inspect::status::headline::{headline, summary};
+use crate::commands::inspect::status::headline::headline;
+use crate::commands::inspect::status::problem::Problem;
 use crate::commands::job_change::live_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
-use crate::commands::text::{non_empty, with_peer_names};
+use crate::commands::text::non_empty;
 
 /// If the job is running normally, an error older than this counts as resolved. An error that persists would have recurred within
 /// this time.
@@ -95,11 +91,14 @@ impl PeerCommand for Status {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusView {
-    /// One paragraph: what the job is doing, since when, why, and the recommended action.
+    /// One sentence of at most 25 words: what the job is doing, since when, and why.
     pub headline: Redactable,
-    /// The headline without the detail and fix of a failure.
+    /// The same as `headline`.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub summary: Redactable,
+    /// What the headline names as the cause, and the recommended action; absent if there is nothing to explain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Problem>,
     pub name: String,
     pub state: JobPhase,
     pub desired: Desired,
@@ -178,7 +177,7 @@ impl StatusView {
             ..
         } = placement;
         let awaits = awaits.filter(|_| matches!(seen.effective, EffectiveState::Run(_)));
-        let report = with_peer_names(report, seen.roster);
+
         let record = seen.record;
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
         (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
@@ -236,32 +235,17 @@ impl StatusView {
             view.retries = report.retries;
         }
         for retry in &mut view.retries {
-            retry.error = with_commands(retry.error.clone(), record);
+            retry.error = seen.advise_all(retry.error.clone());
         }
-        view.failure = FailureView::new(record);
-        if let Some(failure) = &mut view.failure {
-            failure.error.edit_text(|text| with_names(seen.roster, text));
-        }
-        view.reason = view.reason.map(|reason| reason.map(|text| with_names(seen.roster, text)));
-        let errors = report.errors.into_iter().rev().map(|error| with_commands(error, record));
-        let runs = view.state.has_started() || view.state == JobPhase::Done;
-        let is_well = runs && view.reason.is_none() && view.retries.is_empty();
-        let is_old = |error: &ErrorReport| parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
+        view.failure = FailureView::new(seen);
         let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
-        let gets_on = view.health.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.work.now.is_none());
-        // If the job is not running, show only the error that ended it. If an operator paused or stopped the job, show no error.
-        // Any earlier errors were resolved while the job was running.
-        let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
-        let ended_by = view.failure.as_ref().map(|failure| (&failure.error.code, &failure.error.at));
-        let is_over = |error: &ErrorReport| {
-            if stands {
-                ended_by.is_none_or(|(code, at)| error.code != *code && error.at < *at)
+        for (rank, error) in report.errors.into_iter().rev().enumerate() {
+            if view.is_over(&error, rank == 0, has_recovered, now_ms) {
+                view.solved_errors.push(error);
             } else {
-                is_well && (gets_on || is_old(error))
+                view.errors.push(seen.advise_all(error));
             }
-        };
-        let (solved, present) = errors.partition(is_over);
-        (view.solved_errors, view.errors) = (solved, present);
+        }
         if let Some(placed) = seen.placed() {
             let claim = seen.claim;
             let owner = claim.map(|claim| &claim.owner);
@@ -278,10 +262,33 @@ impl StatusView {
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
-        let now = rfc3339(now_ms);
-        view.headline = Redactable::describing(&view, |view| headline(view, &now));
-        view.summary = Redactable::describing(&view, |view| summary(view, &now));
+        let stall = report.sink.and_then(|sink| sink.reason).map(|reason| seen.advise(reason));
+        view.explain(stall.as_ref(), &rfc3339(now_ms));
         view
+    }
+
+    /// Sets the problem and the headline. `stall` is the reason that the sink gives for being blocked.
+    pub(crate) fn explain(&mut self, stall: Option<&Diagnostic>, now: &str) {
+        self.problem = problem::find(self, stall);
+        self.headline = headline(self, now).into();
+        self.summary = self.headline.clone();
+    }
+
+    /// Whether the job has recovered from an error, or has since met another.
+    fn is_over(&self, error: &ErrorReport, is_newest: bool, has_recovered: bool, now_ms: u64) -> bool {
+        if matches!(self.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed) {
+            return self
+                .failure
+                .as_ref()
+                .is_none_or(|failure| !failure.error.is_same(error) && error.at < failure.error.at);
+        }
+        let is_old = parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
+        let is_retried = self.retries.iter().any(|retry| retry.error.is_same(error));
+        let runs = self.state.has_started() || self.state == JobPhase::Done;
+        let is_well = runs && self.reason.is_none() && self.retries.is_empty();
+        let gets_on = self.health.caught_up || has_recovered || (self.state == JobPhase::Copying && self.sink.work.now.is_none());
+        // A fatal error that still applied would have stopped the job.
+        error.class == Disposition::Fatal || (is_old && !is_newest && !is_retried) || (is_well && (gets_on || is_old))
     }
 
     /// Returns the status of a job for which only the job table entry is known. Every measured field is `null`.
@@ -307,7 +314,7 @@ impl StatusView {
     pub fn fill_from_sink(&mut self, sink: &SinkStatus) {
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.work.clone_from(&sink.work);
-        self.sink.reason_code = sink.reason_code;
+        self.sink.reason_code = sink.reason.as_ref().map(|reason| reason.code);
         // Until the sink has acquired the fence (epoch 0), the job table's position is more accurate than the sink's.
         if sink.epoch.0 > 0 {
             self.position = PositionView {
@@ -471,64 +478,20 @@ pub struct FailureView {
 
 impl FailureView {
     /// Returns the error that made the job fail or pause itself; `None` if there is no such error.
-    pub fn new(record: &JobRecord) -> Option<Self> {
-        let failed = record
-            .holds
-            .values()
-            .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
+    pub fn new(seen: &JobSummary<'_>) -> Option<Self> {
+        let holds = seen.record.holds.values();
+        let failed = holds.filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
         let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
-        let job = &record.name;
-        let commands = cause
-            .error
-            .remedy
-            .as_ref()
-            .map(|remedy| remedy_commands::commands(remedy, record));
-        let commands = commands.unwrap_or_default();
-        let mut error = with_commands(cause.error.clone(), record);
-        if error.fix.is_empty() {
-            error.fix = "fix the cause of the error".into();
-        }
-        let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
-        let resume = if is_held {
-            format!(", and `peer resume {job}`, because an operator has also paused or stopped it")
-        } else {
-            String::new()
-        };
-        if hold.kind == HoldKind::Failed && commands.is_empty() {
-            error.fix = redactable!("{}; the job stays failed until `peer restart {job}`{resume}", error.fix);
-        }
+        let error = seen.advise_all(cause.error.clone());
         Some(Self {
             incarnation: cause.run.incarnation.0,
             version: cause.version,
             peer: hold.author.clone(),
+            commands: error.diagnostics.primary().fix.unattended_commands(),
             error,
-            commands,
             moves: cause.moves,
         })
     }
-}
-
-/// Completes the fix of an error with the job's name and the commands of its remedy.
-fn with_commands(mut error: ErrorReport, record: &JobRecord) -> ErrorReport {
-    let sentence = error
-        .remedy
-        .take()
-        .and_then(|remedy| remedy_commands::sentence(&remedy, record));
-    error.fix = error.fix.map(|fix| {
-        let fix = with_job_name(fix, &record.name);
-        match &sentence {
-            Some(sentence) => format!("{fix}. {sentence}"),
-            None => fix,
-        }
-    });
-    error
-}
-
-/// Fills the job's name into the `peer` commands of a fix, so that they can be pasted. The SQL in a fix is left alone.
-fn with_job_name(fix: &str, job: &JobName) -> String {
-    static COMMAND: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"(`peer [a-z]+) JOB\b|(`peer (?:restart|resume|purge))(`)").expect("a valid pattern"));
-    COMMAND.replace_all(fix, format!("${{1}}${{2}} {job}${{3}}")).into_owned()
 }
 
 fn reason_of(
@@ -550,7 +513,10 @@ fn reason_of(
             )
         }
         // Prefer an error reported by the sink, because it is more relevant than the placement's reason.
-        EffectiveState::Run(_) => sink.and_then(|sink| sink.reason.clone()).or(placement),
+        EffectiveState::Run(_) => sink
+            .and_then(|sink| sink.reason.as_ref())
+            .map(Diagnostic::one_line)
+            .or(placement),
     }
 }
 
@@ -662,17 +628,5 @@ mod tests {
         assert_eq!(shown["totals"]["rows"], 7);
         assert_eq!(shown["transaction"]["rows"], 9);
         assert_eq!(shown["sink"]["now"]["what"], "[redacted]");
-    }
-
-    #[test]
-    fn job_name_is_inserted_into_commands_but_not_sql() {
-        let fix = with_job_name(
-            "DROP TRIGGER JOB_LOG, then `peer restart` or `peer skip JOB 1`",
-            &JobName("orders".into()),
-        );
-        assert_eq!(
-            fix,
-            "DROP TRIGGER JOB_LOG, then `peer restart orders` or `peer skip orders 1`"
-        );
     }
 }

@@ -1,116 +1,297 @@
-//! The one problem that `status` explains at the top: why a job has stopped or is stalled, and how to fix that.
-//!
-//! `headline` names the problem, and `status_text` prints its detail and fix.
+//! The one problem that `status` explains: the first that applies from an ordered list of conditions.
 
-use peer_cluster::health::evaluation::JobSituation;
-use peer_replication::diagnostic::ErrorCode;
-use peer_replication::job::ErrorReport;
+use peer_cluster::health::JobPhase;
+use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use peer_replication::ids::JobName;
+use peer_replication::job::advice::REPLACES_ROWS;
+use peer_replication::redactable;
+use serde::{Deserialize, Serialize};
 
+use crate::commands::inspect::explain::title;
 use crate::commands::inspect::status::StatusView;
+use crate::commands::text::{LABEL_WIDTH, write_action, write_wrapped};
+use crate::commands::time_format::span;
 
-pub(crate) struct Problem<'a> {
-    /// The error that `detail` and `fix` come from, if there is one.
-    pub error: Option<&'a ErrorReport>,
+/// Why a job is not simply running, and what to do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// `None` if the cause is not an error.
     pub code: Option<ErrorCode>,
-    pub detail: String,
-    /// Empty if no fix is known.
-    pub fix: String,
+    /// The end of the headline; empty if the job's state says it all.
+    pub cause: String,
+    /// May be empty.
+    pub detail: Redactable,
+    /// `host:port` of a database, if the problem lies with that server as a whole, so that other jobs may share it.
+    pub server: Option<String>,
+    #[serde(flatten)]
+    pub fix: Action,
 }
 
-impl<'a> Problem<'a> {
-    pub(crate) fn find(view: &'a StatusView) -> Option<Self> {
-        let name = &view.name;
-        let retried = view.retries.first().map(|retry| &retry.error);
-        let problem = match (view.health.situation, &view.failure) {
-            (JobSituation::Paused | JobSituation::Stopped | JobSituation::Done, _) => return None,
-            _ if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) => Self::of_reason(
-                view,
-                "run `peer members` in both sites; start the peers that are down, or let UDP or TCP pass between the sites. The \
-                 job then continues automatically"
-                    .to_owned(),
-            ),
-            (JobSituation::Unplaced, _) => Self::of_reason(
-                view,
-                "remove the reason for one of these peers, such as a missing secret, or start another peer; the job then starts \
-                 automatically"
-                    .to_owned(),
-            ),
-            (JobSituation::Held, _) => Self::of_reason(
-                view,
-                format!("`peer history {name}` shows the versions; submit the correct version with --update"),
-            ),
-            (JobSituation::Failed | JobSituation::Conflict | JobSituation::SchemaChange, Some(failure)) => {
-                Self::of_error(view, &failure.error)
-            }
-            (JobSituation::Failed, None) => Self::of_reason(view, format!("fix the cause, then run `peer restart {name}`")),
-            _ if view.health.caught_up => return None,
-            _ if view.state.has_started() || view.sink.reason_code.is_some() => Self::of_stall(view)?,
-            _ => Self::of_error(view, retried?),
-        };
-        Some(Self {
-            detail: label_addresses(view, problem.detail),
-            ..problem
-        })
-    }
-
-    fn of_reason(view: &StatusView, fix: String) -> Self {
+impl Problem {
+    fn new(cause: impl Into<String>, detail: impl Into<Redactable>, fix: impl Into<Action>) -> Self {
         Self {
-            error: None,
-            code: view.sink.reason_code,
-            detail: view
-                .reason
-                .as_deref()
-                .unwrap_or("this peer does not know the reason")
-                .to_owned(),
-            fix,
+            code: None,
+            cause: cause.into(),
+            detail: detail.into(),
+            server: None,
+            fix: fix.into(),
         }
     }
 
-    /// An error that consists of several faults is represented by the first.
-    fn of_error(view: &StatusView, error: &'a ErrorReport) -> Self {
-        // The job's record does not store the faults.
-        let known = view.errors.iter().find(|known| known.is_same(error)).unwrap_or(error);
-        let (detail, fix) = match &known.faults[..] {
-            [] | [_] => (error.text.to_string(), error.fix.to_string()),
-            all @ [first, ..] => {
-                let detail = format!("{} (the first of {} problems)", first.one_line(), all.len());
-                let restart = format!("; when all problems are fixed, run `peer restart {}`", view.name);
-                let restart = view.failure.as_ref().map(|_| restart).unwrap_or_default();
-                (detail, format!("{}{restart}", first.fix))
-            }
-        };
+    fn coded(code: ErrorCode, detail: impl Into<Redactable>, fix: impl Into<Action>) -> Self {
         Self {
-            error: Some(error),
-            code: Some(error.code),
-            detail,
-            fix,
+            code: Some(code),
+            ..Self::new(title(code).unwrap_or("an error has occurred"), detail, fix)
         }
     }
 
-    fn of_stall(view: &'a StatusView) -> Option<Self> {
-        let Some(reason) = &view.reason else {
-            return Some(Self::of_error(view, view.errors.first()?));
-        };
-        let retried = view.retries.iter().find(|retry| retry.text() == *reason);
-        let reported = view.errors.iter().find(|error| error.text == *reason);
-        if let Some(error) = reported.or(retried.map(|retry| &retry.error)) {
-            return Some(Self::of_error(view, error));
+    /// Appends the lines that follow the headline.
+    pub(crate) fn write(&self, text: &mut String, width: u16) {
+        self.write_detail(text, width);
+        self.write_fix(text, width);
+    }
+
+    pub(crate) fn write_detail(&self, text: &mut String, width: u16) {
+        match self.code {
+            Some(code) => write_wrapped(text, "detail", &format!("{} [{code}]", self.detail), width),
+            None if self.detail.is_empty() => {}
+            None => write_wrapped(text, "detail", &self.detail, width),
         }
-        let similar = view.errors.iter().find(|error| Some(error.code) == view.sink.reason_code);
-        Some(Self::of_reason(
-            view,
-            similar.map(|error| error.fix.to_string()).unwrap_or_default(),
-        ))
+    }
+
+    pub(crate) fn write_fix(&self, text: &mut String, width: u16) {
+        write_action(text, &format!("{:LABEL_WIDTH$}", "fix"), &self.fix, width);
     }
 }
 
-/// Replaces server addresses in an error text with "the source" or "the target". The status shows both addresses further down.
-fn label_addresses(view: &StatusView, text: String) -> String {
-    let sides = [(&view.source.endpoint, "the source"), (&view.sink.endpoint, "the target")];
-    sides.into_iter().fold(text, |text, (endpoint, side)| match endpoint {
-        Some(endpoint) => text
-            .replace(&format!("the database at `{endpoint}`"), side)
-            .replace(&format!("`{endpoint}`"), side),
-        None => text,
+impl From<&Diagnostic> for Problem {
+    fn from(diagnostic: &Diagnostic) -> Self {
+        let subjects = &diagnostic.subjects;
+        let is_server_wide = subjects.table.is_none() && subjects.transaction.is_none();
+        Self {
+            server: subjects.server.clone().filter(|_| is_server_wide),
+            ..Self::coded(diagnostic.code, diagnostic.one_line(), diagnostic.fix.clone())
+        }
+    }
+}
+
+/// Returns the most urgent problem. `stall` is the reason that the sink gives for being blocked.
+pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
+    let is_behind = view.holds.is_empty() && !view.health.caught_up;
+    let mut problem = switched(view)
+        .or_else(|| stopped_by_itself(view))
+        .or_else(|| without_peer(view))
+        .or_else(|| failing(view, stall).filter(|_| is_behind))
+        .or_else(|| locked(view).filter(|_| is_behind))
+        .or_else(|| binlog_at_risk(view))
+        .or_else(|| busy(view).filter(|_| is_behind))
+        .or_else(|| slow(view))
+        .or_else(|| differing(view))
+        .or_else(|| held_by_operator(view))
+        .or_else(|| switching(view))
+        .or_else(|| alerting(view))
+        .or_else(|| waiting_to_start(view))?;
+    problem.fix = problem.fix.for_job(&JobName(view.name.clone()));
+    Some(problem)
+}
+
+fn reason(view: &StatusView) -> Redactable {
+    view.reason.clone().unwrap_or_default()
+}
+
+fn switched(view: &StatusView) -> Option<Problem> {
+    let show = Action::job_command("switch", &["--show"]);
+    if let Some(breach) = &view.source_breach {
+        let fix = Action::sql("SET GLOBAL read_only = ON")
+            .on(Side::Source)
+            .note("`peer explain PEER2072` says how to recover the writes.");
+        return Some(Problem::coded(ErrorCode::ClosedSourceWritten, breach, fix));
+    }
+    let is_retired = view.health.situation == JobSituation::Stopped && view.switched_to.is_some();
+    is_retired.then(|| {
+        Problem::new(
+            alert_cause(view),
+            "",
+            show.note("This names the failback job. Do not resume this one."),
+        )
     })
+}
+
+fn stopped_by_itself(view: &StatusView) -> Option<Problem> {
+    if let Some(failure) = &view.failure {
+        // The job's record has only an abridged copy.
+        let error = view
+            .errors
+            .iter()
+            .find(|error| error.is_same(&failure.error))
+            .unwrap_or(&failure.error);
+        return (view.health.situation != JobSituation::Done).then(|| error.diagnostics.primary().into());
+    }
+    match view.health.situation {
+        JobSituation::Failed => Some(Problem::new(
+            "its task could not run",
+            reason(view),
+            Action::job_command("restart", &[]),
+        )),
+        JobSituation::Held => Some(Problem::coded(
+            ErrorCode::ConcurrentJobVersions,
+            reason(view),
+            Action::edit_job("choose the correct version of the job file"),
+        )),
+        _ => None,
+    }
+}
+
+fn without_peer(view: &StatusView) -> Option<Problem> {
+    if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) {
+        let fix = "start the peers that are down, and let UDP or TCP pass between the sites";
+        return Some(Problem::coded(ErrorCode::TaskPeersUnreachable, reason(view), fix));
+    }
+    let fix = "remove the stated reason for one of the peers, such as a missing secret";
+    (view.health.situation == JobSituation::Unplaced).then(|| Problem::new("no peer is eligible to run it", reason(view), fix))
+}
+
+fn failing(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
+    let retried = view.retries.first().map(|retry| &retry.error);
+    let error = retried.or(view.errors.first().filter(|_| view.health.stall.is_some()));
+    stall.or(error.map(|error| error.diagnostics.primary())).map(Problem::from)
+}
+
+fn locked(view: &StatusView) -> Option<Problem> {
+    let wait = view.sink.work.waits_for.as_ref()?;
+    let holder = wait.holder.as_ref()?;
+    let certainty = if holder.is_certain { "" } else { ", probably" };
+    Some(Problem::new(
+        format!(
+            "the target is waiting for a lock{certainty} held by session {}",
+            holder.session
+        ),
+        format!(
+            "that session of {} has been {} for {}",
+            holder.account,
+            holder.state,
+            span(holder.for_ms)
+        ),
+        Action::sql(&wait.fix)
+            .on(Side::Target)
+            .note("This rolls back the session's transaction, so let it finish if you can."),
+    ))
+}
+
+fn binlog_at_risk(view: &StatusView) -> Option<Problem> {
+    let time = match view.health.purge_in_ms? {
+        0 => {
+            let fix = Action::job_command("resync", &[])
+                .then(resume(view).unwrap_or_default())
+                .note(REPLACES_ROWS);
+            return Some(Problem::coded(
+                ErrorCode::BinlogPurged,
+                "the job cannot continue from its position",
+                fix,
+            ));
+        }
+        ..60_000 => "at any moment".to_owned(),
+        ms => format!("in {}", span(ms)),
+    };
+    let fix = resume(view).unwrap_or_else(|| "keep the binary logs on the source for longer".into());
+    Some(Problem::new(
+        "the source may purge binary logs that it needs",
+        format!("they may expire {time}"),
+        fix,
+    ))
+}
+
+fn busy(view: &StatusView) -> Option<Problem> {
+    let work = view.sink.work.now.as_ref().filter(|_| view.state.has_started())?;
+    let time = span(work.for_ms);
+    if work.is_statement {
+        let detail = redactable!("{} has been running on the target for {time}", work.what);
+        return Some(Problem::new(
+            "a schema change is running on the target",
+            detail,
+            Action::nothing("Later changes are applied when it finishes."),
+        ));
+    }
+    let detail = redactable!("the target has been {} for {time}", work.what);
+    Some(match &view.sink.work.waits_for {
+        Some(wait) => Problem::new(
+            "the target may be waiting for a lock",
+            detail,
+            Action::sql(&wait.fix)
+                .on(Side::Target)
+                .note("This helps to find the lock's holder."),
+        ),
+        None => Problem::new("the target is slow to commit", detail, "check the target's load and disk"),
+    })
+}
+
+fn slow(view: &StatusView) -> Option<Problem> {
+    match view.health.situation {
+        JobSituation::Stuck => Some(Problem::new(
+            "it is making no progress",
+            reason(view),
+            "make sure that the job's peers are running",
+        )),
+        JobSituation::Late => Some(match view.stages.and_then(|stages| stages.slowest) {
+            Some(stage) => Problem::new(format!("the bottleneck is {}", stage.text()), "", ""),
+            None => Problem::new("it has a backlog", "", ""),
+        }),
+        _ => None,
+    }
+}
+
+/// A copy or a resynchronization in progress may remove the differences, so they are not reported during one.
+fn differing(view: &StatusView) -> Option<Problem> {
+    let cause = match view
+        .health
+        .comparison
+        .filter(|_| view.state != JobPhase::Copying && resume(view).is_none())?
+    {
+        ComparisonState::Differs => "source and target differ",
+        ComparisonState::Incomplete => "some tables could not be compared",
+        ComparisonState::Pending => return None,
+    };
+    Some(Problem::new(
+        cause,
+        "",
+        Action::job_command("verify", &[]).note("This lists the tables and rows."),
+    ))
+}
+
+fn resume(view: &StatusView) -> Option<Action> {
+    matches!(view.health.situation, JobSituation::Paused | JobSituation::Stopped).then(|| Action::job_command("resume", &[]))
+}
+
+fn held_by_operator(view: &StatusView) -> Option<Problem> {
+    Some(Problem::new(
+        alert_cause(view),
+        reason(view),
+        resume(view)?.note("The job continues from where it stopped."),
+    ))
+}
+
+fn switching(view: &StatusView) -> Option<Problem> {
+    view.switch?
+        .is_running()
+        .then(|| Problem::new("a switch is in progress", "", Action::job_command("switch", &["--show"])))
+}
+
+fn alerting(view: &StatusView) -> Option<Problem> {
+    view.health
+        .alert
+        .map(|_| Problem::new(alert_cause(view), "", Action::shell("peer alerts")))
+}
+
+fn waiting_to_start(view: &StatusView) -> Option<Problem> {
+    let reason = view.reason.as_ref().filter(|_| view.state == JobPhase::Starting)?;
+    Some(Problem::new("", reason, ""))
+}
+
+fn alert_cause(view: &StatusView) -> String {
+    view.health
+        .alert
+        .map(|rule| format!("its `{}` alert is open", rule.as_str()))
+        .unwrap_or_default()
 }

@@ -25,7 +25,11 @@ pub(super) async fn change_schema(
     pipeline.commit_empty().await?;
     build_indexes(pipeline, &|row| ddl.needs_indexes(row)).await?;
     // Read the policy from this stream's job definition, which may have changed since the target was acquired.
-    let sink = pipeline.job().spec.require_mysql("on_ddl").map_err(Error::unsuitable)?;
+    let sink = pipeline
+        .job()
+        .spec
+        .require_mysql("on_ddl")
+        .map_err(Error::unsuitable_because)?;
     let action = if ddl.is_preparatory() {
         DdlAction::Apply
     } else {

@@ -105,7 +105,6 @@ pub(super) fn log_gap_error(owner: &mut Owner, missing: String) -> Error {
     Error::BinlogPurged {
         address: owner.address(),
         missing,
-        is_skippable: false,
     }
 }
 
@@ -133,7 +132,7 @@ impl LocalWrites {
         start: FollowStart,
         source_uuid: &str,
     ) -> Result<Self, Error> {
-        let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
+        let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable_because)?;
         let options = ReaderOptions::for_job(&job.cluster_id, owner.job(), 0, start.after, HEARTBEAT);
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(owner.database(), options, Scope::of(schemas.collect(), &[], None))
@@ -399,14 +398,12 @@ fn referenced_columns(tables: &GroupTables) -> HashMap<SchemaId, (BTreeSet<usize
 fn as_target_error(error: FlowError) -> Error {
     let reason = error.to_string();
     if matches!(error, FlowError::Store(_)) {
-        return Error::Waiting {
-            object: "the spill file with the changes that the other site does not have yet".into(),
-            found: format!("the spill file to become usable: {reason}"),
-            expected: "enough space for these changes".into(),
-            fix: "free up disk space in data_dir or raise limits.spill, and make sure that the reverse job is running; this job \
-                then continues"
-                .into(),
-        };
+        return Error::waiting(
+            "the spill file with the changes that the other site does not have yet",
+            format!("the spill file to become usable: {reason}"),
+            "enough space for these changes",
+            "free up disk space in data_dir or raise limits.spill, and make sure that the reverse job is running",
+        );
     }
     if let FlowError::Database(failure) = error
         && let Ok(error) = failure.cause.downcast()

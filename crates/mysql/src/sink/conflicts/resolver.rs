@@ -19,7 +19,7 @@ use peer_replication::stream::{BinlogPosition, CopyRow, ResyncStep, TransactionS
 use peer_schema::row::Change;
 use peer_schema::table::SchemaId;
 
-use crate::error::Error;
+use crate::error::{Error, StartOver};
 use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::sink::conflicts::local_writes::{
@@ -281,10 +281,7 @@ impl<'a> ConflictResolver<'a> {
         if self.state.stale.get(self.committer, id).await?.ownership == now.ownership {
             return Ok(());
         }
-        Err(Error::lost(
-            now.table.name.to_string(),
-            "the table's writers have changed".to_owned(),
-        ))
+        Err(Error::StartOver(StartOver::WritersChanged))
     }
 
     /// Fails if a resynchronization that no operator has asked for could overwrite local changes that never reached the source.
@@ -316,12 +313,12 @@ impl<'a> ConflictResolver<'a> {
             return Ok(());
         }
         let table = self.committer.committed().table(id)?.target_name();
-        Err(Error::Waiting {
-            object: format!("table {table} on the target"),
-            found: format!("the changes to {table} at the target's site to reach the source"),
-            expected: "a moment without such changes, because stale rows cannot be told from the rows that they changed".into(),
-            fix: "make sure that the reverse job is running, and pause the writes to this table at the target's site".into(),
-        })
+        Err(Error::waiting(
+            format!("table {table} on the target"),
+            format!("the changes to {table} at the target's site to reach the source"),
+            "a moment without such changes, because stale rows cannot be told from the rows that they changed",
+            "make sure that the reverse job is running, and pause the writes to this table at the target's site",
+        ))
     }
 
     /// Commits the changes that a step of a resynchronization has found, and the table's copy row as `advance` leaves it.
@@ -588,7 +585,7 @@ impl<'a> ConflictResolver<'a> {
                         .await
                     {
                         // Waiting cannot change what the source had received when it committed this transaction.
-                        Err(Error::Waiting { .. }) if !is_compared => {
+                        Err(Error::Waiting(_)) if !is_compared => {
                             self.committer.execute("ROLLBACK TO SAVEPOINT stale").await?;
                         }
                         checked => {
@@ -599,11 +596,11 @@ impl<'a> ConflictResolver<'a> {
                         }
                     }
                 }
-                StaleWrite::Blocked if self.state.stale.block(id) => {
-                    let table = self.committer.committed().table(id)?.target_name();
-                    return Err(Error::bad_row(table, "a stale row has the same unique value"));
+                StaleWrite::Blocked => {
+                    if let Some(keys) = self.state.stale.relaxable_keys(id) {
+                        return Err(Error::UniqueKeysBlock { table: id, keys });
+                    }
                 }
-                StaleWrite::Blocked => {}
             }
         }
         let Some(mut conflict) = self.row_writer(change.table()).await?.apply_one(change).await? else {
@@ -666,10 +663,12 @@ impl<'a> ConflictResolver<'a> {
         let Some(reported) = reported else {
             return outcome.map(|()| conflicts);
         };
-        // Report the conflict instead of a later error, which the conflict may have caused. Lost connections and lock conflicts
-        // are the exceptions, because they are retried.
+        // Report the conflict instead of a later error, which the conflict may have caused. Errors after which the
+        // transaction is retried are the exceptions.
         if let Err(error) = outcome
-            && (error.is_connection_gone() || error.is_lock_conflict())
+            && (error.is_connection_gone()
+                || error.is_lock_conflict()
+                || matches!(error, Error::StartOver(_) | Error::UniqueKeysBlock { .. }))
         {
             return Err(error);
         }

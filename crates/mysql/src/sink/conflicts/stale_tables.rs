@@ -146,8 +146,6 @@ fn rows_after(table: &TableSchema, high: Option<&Key>) -> Result<String, Error> 
 pub(crate) struct StaleTables {
     tables: HashMap<SchemaId, StaleTable>,
     is_invalidated: bool,
-    /// The table whose unique keys must be relaxed before the next stream.
-    blocked: Option<(SchemaId, Vec<Index>)>,
 }
 
 impl StaleTables {
@@ -163,15 +161,9 @@ impl StaleTables {
         self.tables.remove(&id);
     }
 
-    /// Records that a row of this table cannot be written. Returns whether relaxing its unique keys may help.
-    pub(crate) fn block(&mut self, id: SchemaId) -> bool {
-        let keys = self.tables.get(&id).map(|stale| stale.relaxable_keys.clone());
-        self.blocked = keys.filter(|keys| !keys.is_empty()).map(|keys| (id, keys));
-        self.blocked.is_some()
-    }
-
-    pub(crate) fn take_blocked(&mut self) -> Option<(SchemaId, Vec<Index>)> {
-        self.blocked.take()
+    /// Returns the unique keys that may be relaxed when a row of this table cannot be written; `None` if there are none.
+    pub(crate) fn relaxable_keys(&self, id: SchemaId) -> Option<Vec<Index>> {
+        Some(self.tables.get(&id)?.relaxable_keys.clone()).filter(|keys| !keys.is_empty())
     }
 
     /// Records that a row was deleted from a range that has been summarized.

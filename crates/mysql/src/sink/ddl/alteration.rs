@@ -9,9 +9,8 @@ use mysql_async::prelude::Queryable;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
 use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, verdict};
-use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::job::Remedy;
+use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::redactable;
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
 use peer_replication::resync::ownership::{TableOwnership, skips_writes};
@@ -31,7 +30,7 @@ use peer_schema::table::shards::{self, OtherShard, ShardChange};
 use peer_schema::table::{TableMap, TableSchema};
 use tracing::{info, warn};
 
-use crate::error::{Error, Fix};
+use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ddl::context::{DdlContext, DdlMode};
@@ -270,12 +269,12 @@ fn discarded_by_staging(at: &DdlContext, table: &TableSchema, ownership: &TableO
 
 fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
     let found = Redactable::sensitive(format!("{reason}. Making the table equal to the source would discard {data}"));
-    Error::NotReplicable {
-        gtid: at.ddl.gtid.to_string(),
-        found: redactable!("`{}`, after which {}", at.ddl.excerpt(), found),
-        expected: "a change that is known to give the same rows on both servers".into(),
-        fix: Fix::with_remedy("save what only the target has", Remedy::Approve),
-    }
+    Error::not_replicable(
+        at.ddl.gtid.to_string(),
+        redactable!("`{}`, after which {}", at.ddl.excerpt(), found),
+        "a change that is known to give the same rows on both servers",
+        Action::from(Remedy::Approve).note("First save what only the target has."),
+    )
 }
 
 /// Returns why altering the target's table is not known to give the source's rows; `None` if it is.
@@ -351,12 +350,12 @@ async fn other_shards(
     if locking.await?.flatten() != Some(1) {
         let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
         let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
-        return Err(Error::Waiting {
-            object: format!("table {}", table.target_name()),
-            found: format!("another job to finish altering {}{place}", table.target_name()),
-            expected: "one schema change at a time on a merged table".into(),
-            fix: "No action needed: the job continues when that schema change has finished.".into(),
-        });
+        return Err(Error::waiting(
+            format!("table {}", table.target_name()),
+            format!("another job to finish altering {}{place}", table.target_name()),
+            "one schema change at a time on a merged table",
+            Action::nothing("The job continues when that schema change has finished."),
+        ));
     }
     let others = at.other_writers(session, &table.name, table.target_name()).await?;
     let shard = |other: &SharedTableWriter| OtherShard {

@@ -2,7 +2,8 @@
 
 use itertools::Itertools;
 use peer_replication::ddl::DdlOutcome;
-use peer_replication::diagnostic::Fault;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
@@ -15,10 +16,12 @@ use peer_schema::table::TableSchema;
 use peer_schema::table::target_table::staging_name;
 
 use crate::error::Error;
+use crate::error::schema_change;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::create;
 use crate::sink::tables::shared::{self, SharedTableWriter};
+use crate::suggested_sql::rename_to_backup;
 
 /// Maximum characters of a definition shown in an error.
 const SHOWN_MAX: usize = 2_000;
@@ -169,21 +172,30 @@ impl DdlContext {
         differences: &[DefinitionDifference],
         expected: &TableDefinition,
     ) -> Error {
-        let shown = |text: String| text.lines().map(str::trim).join(" ").chars().take(SHOWN_MAX).collect();
-        Error::DdlUnclear {
-            gtid: self.ddl.gtid.to_string(),
-            statement: self.ddl.excerpt(),
-            table: table.to_string(),
-            found: shown(differences.iter().map(|difference| &difference.text).join("; ")),
-            expected: shown(expected.show(table)),
-        }
+        let shown = |text: String| {
+            text.lines()
+                .map(str::trim)
+                .join(" ")
+                .chars()
+                .take(SHOWN_MAX)
+                .collect::<String>()
+        };
+        let found = Redactable::sensitive(shown(differences.iter().map(|difference| &difference.text).join("; ")));
+        let expected = Redactable::sensitive(shown(expected.show(table)));
+        let outcome = redactable!("was started, but table {table} on the target matches neither the old nor the new definition");
+        let fix = format!("change {table} on the target to either the expected or the previous definition");
+        let diagnostic = schema_change(
+            ErrorCode::DdlFailed,
+            &self.ddl.gtid.to_string(),
+            &self.ddl.excerpt(),
+            &outcome,
+            fix,
+        );
+        Error::refused(diagnostic.with_detail(redactable!("{}; expected {}", found, expected)))
     }
 
-    pub(super) fn violates_rules(&self, faults: &[Fault]) -> Error {
-        let texts: Vec<String> = faults
-            .iter()
-            .map(|fault| format!("{}: {}", fault.object, fault.found))
-            .collect();
+    pub(super) fn violates_rules(&self, faults: &[Diagnostic]) -> Error {
+        let texts: Vec<String> = faults.iter().map(|fault| fault.finding().to_string()).collect();
         self.refused(
             &texts.join("; "),
             "a table that still fits `columns`, `to.columns`, `where`, `add` and `mask` in its [[tables]] entry",
@@ -192,76 +204,73 @@ impl DdlContext {
 
     /// Returns the error for a statement that the job's rules do not allow. The target has not been changed yet.
     pub(super) fn refused(&self, found: &str, expected: &str) -> Error {
-        Error::NotReplicable {
-            gtid: self.ddl.gtid.to_string(),
-            found: redactable!("`{}`: {found}", self.ddl.excerpt()),
-            expected: expected.into(),
-            fix: "correct the job's [[tables]] entries with `peer submit --update`, and run `peer resync JOB`".into(),
-        }
+        Error::not_replicable(
+            self.ddl.gtid.to_string(),
+            redactable!("`{}`: {found}", self.ddl.excerpt()),
+            expected,
+            Action::edit_job("correct the job's [[tables]] entries").then(Remedy::Resync),
+        )
     }
 
     /// Returns the error for a statement that cannot be skipped, because the target's rows would then differ from the source's.
     pub(super) fn not_skippable(&self) -> Error {
         let kind = self.ddl.kind.as_str();
-        Error::NotReplicable {
-            gtid: self.ddl.gtid.to_string(),
-            found: redactable!(
+        Error::not_replicable(
+            self.ddl.gtid.to_string(),
+            redactable!(
                 "`{}`, which changes the table's rows but is skipped by the job's policy",
                 self.ddl.excerpt()
             ),
-            expected: format!("{kind} that leaves the rows unchanged"),
-            fix: format!("remove {kind} from `on_ddl` and `filter.skip`, then run `peer restart`").into(),
-        }
+            format!("{kind} that leaves the rows unchanged"),
+            Action::edit_job(format!("remove {kind} from `on_ddl` and `filter.skip`")),
+        )
     }
 
     /// Returns the error raised when the source replaces the contents of a table whose deleted rows are kept on the target.
     pub(super) fn archive_risk_error(&self, table: &TableSchema, reason: &str) -> Error {
         let target = table.target_name();
-        Error::NotReplicable {
-            gtid: self.ddl.gtid.to_string(),
-            found: redactable!(
+        Error::not_replicable(
+            self.ddl.gtid.to_string(),
+            redactable!(
                 "`{}`, while {target} keeps rows that the source has deleted, and {reason}",
                 self.ddl.excerpt()
             ),
-            expected: "a table whose keys still identify the rows that the target has kept".into(),
-            fix:
-                "copy the rows that the target has kept to a backup table. Then remove the original table from the job, drop it \
-                on the target, and add it to the job again"
-                    .into(),
-        }
+            "a table whose keys still identify the rows that the target has kept",
+            "remove the table from the job, rename it on the target to keep its rows as a backup table, and add it to the job again",
+        )
     }
 
     /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.
     pub(super) fn name_conflict(&self, target: &TableName) -> Error {
-        Error::Unsuitable {
-            object: format!("table {target} on the target"),
-            found: redactable!("existing rows when the source ran `{}`", self.ddl.excerpt()),
-            expected: "a table that is empty or does not exist".into(),
-            fix: "rename or drop the table on the target, then run `peer restart`".into(),
-        }
+        Error::unsuitable(
+            format!("table {target} on the target"),
+            redactable!("existing rows when the source ran `{}`", self.ddl.excerpt()),
+            "a table that is empty or does not exist",
+            rename_to_backup(target),
+        )
     }
 
     /// Like `name_conflict`, for a target table that also has rows of other origins, or rows that are marked as deleted.
     pub(super) fn rows_conflict(&self, table: &TableSchema) -> Error {
         let rows = table.transforms().part_filter().unwrap_or_default();
-        Error::Unsuitable {
-            object: format!("table {} on the target", table.target_name()),
-            found: redactable!("existing rows with {rows} when the source ran `{}`", self.ddl.excerpt()),
-            expected: format!("no rows that count as rows of the new table {}", table.name),
-            fix: format!("delete the rows with {rows}, or change them to keep them; then run `peer restart`"),
-        }
+        Error::unsuitable(
+            format!("table {} on the target", table.target_name()),
+            redactable!("existing rows with {rows} when the source ran `{}`", self.ddl.excerpt()),
+            format!("no rows that count as rows of the new table {}", table.name),
+            format!("move the rows with {rows} to another table"),
+        )
     }
 
     /// Returns the error for a step on an unknown table. That is a bug, because steps are planned only for known tables.
     fn unknown(&self, table: &TableName) -> Error {
-        Error::Unsuitable {
-            object: format!("transaction {} on the source", self.ddl.gtid),
-            found: redactable!(
+        Error::unsuitable(
+            format!("transaction {} on the source", self.ddl.gtid),
+            redactable!(
                 "table {table} in `{}`, for which the target has no stored definition",
                 self.ddl.excerpt()
             ),
-            expected: "a table of the job".into(),
-            fix: "this is a bug: report it with the job file".into(),
-        }
+            "a table of the job",
+            "this is a bug: report it with the job file",
+        )
     }
 }

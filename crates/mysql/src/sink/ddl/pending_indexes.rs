@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use peer_flow::join::unwrap_join;
 use peer_replication::copy::{deferred_indexes, plain_indexes};
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::redactable;
 use peer_replication::stream::CopyRow;
 use peer_schema::definition::compare::{Likeness, index_likeness};
@@ -269,13 +269,13 @@ fn with_context(error: Error, table: &TableName, sql: String) -> Error {
     if error.disposition() != Disposition::Fatal || needs_exclusive_lock(&error) {
         return error;
     }
-    Error::Unsuitable {
-        object: format!("table {table} on the target"),
-        found: redactable!(
+    Error::unsuitable(
+        format!("table {table} on the target"),
+        redactable!(
             "the rows have been copied, but the indexes cannot be built: {}",
             error.message()
         ),
-        expected: "the indexes of the source table, which are built after the copy".into(),
-        fix: format!("fix the cause on the target or run this statement there yourself, then run `peer restart`: {sql}"),
-    }
+        "the indexes of the source table, which are built after the copy",
+        Action::manual("remove the cause on the target").then(Action::sql(sql.to_string())),
+    )
 }

@@ -9,10 +9,9 @@ use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
-use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::ids::Seq;
-use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
 use peer_replication::scope::{ProtectedSchemas, TableSelector};
@@ -22,7 +21,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use tracing::warn;
 
-use crate::error::{Error, Fix};
+use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;
@@ -337,7 +336,9 @@ impl DdlRun {
         } = self.at;
         let edit = outcome.finish(committer.committed().get());
         for (_, table) in edit.tables.changed() {
-            protected.check_writable(table.target_name()).map_err(Error::unsuitable)?;
+            protected
+                .check_writable(table.target_name())
+                .map_err(Error::unsuitable_because)?;
         }
         let tables = edit.tables.clone();
         let mut next = committer.committed().next();
@@ -406,20 +407,17 @@ async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -
 }
 
 fn no_equivalent(at: &DdlContext, missing: &[String]) -> Error {
-    Error::NotReplicable {
-        gtid: at.ddl.gtid.to_string(),
-        found: redactable!(
+    Error::not_replicable(
+        at.ddl.gtid.to_string(),
+        redactable!(
             "`{}`, but {} has no equivalent of {}",
             at.ddl.excerpt(),
             Redactable::from(at.server.to_string()),
             Redactable::sensitive(missing.join(", or of "))
         ),
-        expected: "a definition that the target can express".into(),
-        fix: Fix::with_remedy(
-            "remove the table from the job, or accept the change without this feature and run `peer verify JOB` afterwards",
-            Remedy::Approve,
-        ),
-    }
+        "a definition that the target can express",
+        Action::from(Remedy::Approve).note("The target's table then lacks this feature."),
+    )
 }
 
 fn approval_required(ddl: &Ddl) -> Error {
@@ -431,12 +429,12 @@ fn approval_required(ddl: &Ddl) -> Error {
 }
 
 fn intent_mismatch(intent: &Intent, ddl: &Ddl) -> Error {
-    Error::Unsuitable {
-        object: "the journal of schema changes on the target".into(),
-        found: intent
+    Error::unsuitable(
+        "the journal of schema changes on the target",
+        intent
             .statement
             .map(|statement| format!("transaction {}, `{statement}`, started but not finished", intent.gtid)),
-        expected: format!("transaction {}, which comes next on this source", ddl.gtid),
-        fix: "point the job at the source that it used before, or run `peer resync JOB`".into(),
-    }
+        format!("transaction {}, which comes next on this source", ddl.gtid),
+        Remedy::ResyncKeepingPosition,
+    )
 }

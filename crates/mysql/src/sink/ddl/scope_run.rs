@@ -74,7 +74,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     after.extend(change.copied.iter().map(|by| by.table.clone()));
     let names: Vec<TableName> = change.copied.iter().map(|by| by.table.target_name().clone()).collect();
     for name in &names {
-        registry.protected().check_writable(name).map_err(Error::unsuitable)?;
+        registry.protected().check_writable(name).map_err(Error::unsuitable_because)?;
     }
     triggers::require_privilege(committer.owner(), &names).await?;
     let is_restart = change.restart.is_some();
@@ -189,7 +189,10 @@ async fn drop_former_constraints(
         return Ok(());
     }
     let table = table.live_target_definition();
-    registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
+    registry
+        .protected()
+        .check_writable(&table.name)
+        .map_err(Error::unsuitable_because)?;
     let mut session = committer.owner().connect_for_schema_change().await?;
     let mut live = inspect::definition(&mut session, &table.name).await?.unwrap_or_default();
     // After an online schema change, a key of the job may have another name on the target.
@@ -219,7 +222,10 @@ pub(crate) async fn clear_tables(
         alive.ping_if_due(committer).await?;
         let table = committer.committed().on_target(&row.table)?;
         let is_staged = committer.committed().named(&row.table)?.1.state.is_staged;
-        registry.protected().check_writable(&table.name).map_err(Error::unsuitable)?;
+        registry
+            .protected()
+            .check_writable(&table.name)
+            .map_err(Error::unsuitable_because)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
             _ if is_staged => {

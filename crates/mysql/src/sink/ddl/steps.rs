@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peer_replication::ddl::DdlOutcome;
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
 use peer_schema::definition::compare::differences;
 use peer_schema::definition::{ForeignKey, doubtful_columns};
@@ -145,7 +145,7 @@ impl Steps<'_> {
     async fn create(&mut self, name: &TableName) -> Result<(), Error> {
         let table = self.at.resolved_table(name, &[])?;
         let target = table.target_name();
-        self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
+        self.at.protected.check_writable(target).map_err(Error::unsuitable_because)?;
         if self.applies() && self.create_target(&table).await? {
             let expected = self.at.target_definition(&table);
             let found = inspect::definition(self.session, target).await?.unwrap_or_default();
@@ -180,13 +180,11 @@ impl Steps<'_> {
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
         let mut ensured = create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await;
-        if let Err(Error::Unsuitable { fix, .. }) = &mut ensured
+        if let Err(Error::Unsuitable(refusal)) = &mut ensured
             && table.transforms().shares_table()
         {
-            *fix =
-                "do not drop the target's table, which may hold rows that the source no longer has. Remove the differences with \
-                    ALTER TABLE on the target, then run `peer restart`"
-                    .into();
+            refusal.fix = Action::manual("remove the differences with ALTER TABLE on the target")
+                .note("Do not drop the table, which may hold rows that the source no longer has.");
         }
         let is_created = ensured?;
         shared::record(self.session, &self.at.meta, &self.at.job, table, &others).await?;
@@ -199,7 +197,7 @@ impl Steps<'_> {
         by.table.choose_plain_columns(self.at.server);
         let name = by.table.name.clone();
         let target = by.table.target_name();
-        self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
+        self.at.protected.check_writable(target).map_err(Error::unsuitable_because)?;
         if !self.applies() {
             self.at.outcome.put(by.table.clone());
             self.at.outcome.invalidate_ghosts(&name);
@@ -271,7 +269,7 @@ impl Steps<'_> {
             }
             let mut renames = Vec::new();
             for (from, to) in mapped::renames(self.at, pairs, moved, &departures) {
-                self.at.protected.check_writable(&to).map_err(Error::unsuitable)?;
+                self.at.protected.check_writable(&to).map_err(Error::unsuitable_because)?;
                 let owner = after.tables().find(|table| table.target_name().schema == to.schema);
                 let collation = owner.and_then(|table| after.catalog().collation(&table.name.schema));
                 create::ensure_schema(self.session, &to.schema, collation).await?;
@@ -381,7 +379,7 @@ impl Steps<'_> {
                 return Err(self.at.archive_risk_error(table, "the source table no longer exists"));
             }
             let target = table.target_name().clone();
-            self.at.protected.check_writable(&target).map_err(Error::unsuitable)?;
+            self.at.protected.check_writable(&target).map_err(Error::unsuitable_because)?;
             if table.transforms().shares_table() {
                 self.delete_own_rows(&table.clone()).await?;
             } else {
@@ -413,7 +411,7 @@ impl Steps<'_> {
         }
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
         for target in [table.target_name()].into_iter().chain(&staging) {
-            self.at.protected.check_writable(target).map_err(Error::unsuitable)?;
+            self.at.protected.check_writable(target).map_err(Error::unsuitable_because)?;
             ddl_session::statement(self.session, &format!("TRUNCATE TABLE {}", quote::table(target)), &[target]).await?;
         }
         Ok(())
@@ -422,7 +420,10 @@ impl Steps<'_> {
     /// Deletes the rows of one origin, or marks them as deleted, in one transaction. It is safe to repeat.
     async fn delete_own_rows(&mut self, source: &TableSchema) -> Result<(), Error> {
         let part = source.owned_part(None);
-        self.at.protected.check_writable(&part.name).map_err(Error::unsuitable)?;
+        self.at
+            .protected
+            .check_writable(&part.name)
+            .map_err(Error::unsuitable_because)?;
         let name = quote::table(&part.name);
         let action = if source.transforms().deleted_at().is_some() {
             let commit_us = self.at.ddl.commit_us;

@@ -225,14 +225,13 @@ impl Meta {
         match comment {
             None => Ok(false),
             Some(comment) if comment == FENCE_COMMENT => Ok(true),
-            Some(comment) => Err(Error::Unsuitable {
-                object: format!("schema {} on the target", self.schema),
-                found: format!("a table `fence` with the comment `{comment}`").into(),
-                expected: format!("the comment `{FENCE_COMMENT}`, or no table named `fence`"),
-                fix: "set meta_schema under [sink] to a schema that only peer uses. If another version of peer created this \
-                    schema, run that version"
-                    .into(),
-            }),
+            Some(comment) => Err(Error::unsuitable(
+                format!("schema {} on the target", self.schema),
+                format!("a table `fence` with the comment `{comment}`"),
+                format!("the comment `{FENCE_COMMENT}`, or no table named `fence`"),
+                "set meta_schema under [sink] to a schema that only peer uses. If another version of peer created this \
+                    schema, run that version",
+            )),
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use peer_replication::ids::{Epoch, JobId};
 use peer_schema::quote;
 use peer_schema::stable_hash::hex256;
@@ -108,16 +109,23 @@ pub(super) async fn kill_older(
     session.execute(sql).await.map(drop)
 }
 
-/// Returns the likely cause if one of these sessions has been stuck in a commit for at least 3 s.
-pub(crate) fn blocked_commit(processes: &[Process]) -> Option<String> {
+/// Explains why a commit of one of these sessions does not finish; `None` if none is blocked.
+pub(crate) fn blocked_commit(processes: &[Process]) -> Option<Diagnostic> {
     processes.iter().filter(|process| process.seconds >= 3).find_map(|process| {
-        if process.state.contains("semi-sync") {
-            Some("a commit on the target is waiting for an acknowledgement from a semisynchronous replica".to_owned())
+        let (sentence, fix) = if process.state.contains("semi-sync") {
+            (
+                "a commit on the target is waiting for an acknowledgement from a semisynchronous replica",
+                "bring the target's semisynchronous replicas back",
+            )
         } else if process.state.contains("handler commit") || process.state.contains("disk") {
-            Some("the target cannot finish a commit, usually because its disk is full (see its error log)".to_owned())
+            (
+                "the target cannot finish a commit, usually because its disk is full (see its error log)",
+                "free up disk space on the target",
+            )
         } else {
-            None
-        }
+            return None;
+        };
+        Some(Diagnostic::stating(ErrorCode::WaitingForTransaction, "target", sentence, fix))
     })
 }
 
@@ -126,14 +134,7 @@ pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, j
     let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
     let mut processes = activity::processes(session).await?;
     processes.retain(|process| older.contains(&process.id));
-    blocked_commit(&processes).map_or(Ok(()), |cause| {
-        Err(Error::Waiting {
-            object: "target".into(),
-            found: format!("the job's last commit: {cause}"),
-            expected: "a target that can commit".into(),
-            fix: "free disk space on the target, or bring its semisynchronous replicas back; the job then continues".into(),
-        })
-    })
+    blocked_commit(&processes).map_or(Ok(()), |cause| Err(Error::Waiting(Box::new(cause))))
 }
 
 async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {
@@ -147,12 +148,14 @@ pub(crate) async fn kill(session: &mut Session, conn_id: u64) -> Result<(), Erro
         Ok(_) => Ok(()),
         // Error 1094 means that the session has already ended.
         Err(Error::Server { code: 1094, .. }) => Ok(()),
-        Err(Error::Server { code: 1095, message, .. }) => Err(Error::Unsuitable {
-            object: format!("session {conn_id} on the target"),
-            found: format!("a session of the job's previous owner, which used a different account: {message}").into(),
-            expected: "the privilege to kill the session".into(),
-            fix: format!("run `KILL {conn_id}` on the target, or grant the account CONNECTION_ADMIN"),
-        }),
+        Err(Error::Server { code: 1095, message, .. }) => Err(Error::unsuitable(
+            format!("session {conn_id} on the target"),
+            format!("a session of the job's previous owner, which used a different account: {message}"),
+            "the privilege to kill the session",
+            Action::sql(format!("KILL {conn_id}"))
+                .on(Side::Target)
+                .note("With CONNECTION_ADMIN, the account can do this itself."),
+        )),
         Err(error) => Err(error),
     }
 }

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{SourceFacts, TableFacts};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::redactable;
 use peer_replication::scope::shadow_schema;
@@ -41,7 +41,7 @@ pub(super) async fn check(
     spec: &JobSpec,
     source: &SourceFacts,
     grants: &Grants,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     findings.extend(check_time_zones(&source.tables));
     let present = existing_tables(session, &source.tables).await?;
@@ -74,8 +74,8 @@ pub(super) async fn check(
 
 const OBJECT: &str = "definitions on the target";
 
-fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = answers
+fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -> Vec<Diagnostic> {
+    let mut findings: Vec<Diagnostic> = answers
         .refused
         .iter()
         .map(|refused| refusal(refused, &schemas[refused.at].name))
@@ -100,26 +100,27 @@ fn findings_of(answers: &DryRunResult, schemas: &[TableSchema], tables: usize) -
     findings
 }
 
-fn refusal(refused: &RejectedTable, name: &TableName) -> Finding {
+fn refusal(refused: &RejectedTable, name: &TableName) -> Diagnostic {
     let (mut found, fix) = match &refused.error {
         Error::Server { code, message, .. } => (
             redactable!("error {code}: {}", message),
-            message.map(|message| suggested_fix(*code, message, Some(name))),
+            suggested_fix(*code, message, Some(name)),
         ),
-        Error::Unsuitable { found, fix, .. } => (found.clone(), fix.clone().into()),
+        Error::Unsuitable(refusal) => (refusal.found.clone(), refusal.fix.clone()),
         other => (other.message(), other.fix()),
     };
     if refused.others > 0 {
-        found = found.map(|found| format!("{found} (and {} similar tables)", refused.others));
+        let others = refused.others;
+        found = redactable!("{} (and {others} similar tables)", found);
     }
     let object = format!("test creation of table {name} on the target");
     Check::new(ErrorCode::DefinitionRejected, &object).fail(found, "a definition that the server accepts", fix)
 }
 
-fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
+fn dry_run_skipped(error: &Error, spec: &JobSpec, grants: &Grants) -> Diagnostic {
     let schema = shadow_schema(spec.sink.meta_schema());
     let fix = match error {
-        Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants).into(),
+        Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants),
         other => other.fix(),
     };
     let expected = "a test of each definition, by creating and dropping an empty table: otherwise the job may fail when it \
@@ -159,12 +160,12 @@ fn parents(table: &TableFacts) -> impl Iterator<Item = TableName> + '_ {
 
 /// Checks the privileges on the job's target schemas, because creating the trial tables tests only the privileges on the scratch
 /// schema.
-fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
+fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Diagnostic> {
     let lacking = |privilege: &'static str, tables: &mut dyn Iterator<Item = TableName>| {
         let lacking: BTreeSet<TableName> = tables.filter(|table| !grants.has_on_table(privilege, table)).collect();
         let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
         let schemas: BTreeSet<&str> = lacking.iter().map(|table| table.schema.as_str()).collect();
-        let grants: Vec<String> = schemas
+        let grants: Action = schemas
             .into_iter()
             .map(|schema| grant(privilege, &grants.scope(schema), grants))
             .collect();
@@ -180,11 +181,7 @@ fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
         };
         (!names.is_empty()).then(|| {
             let object = format!("privilege {privilege} on the target");
-            Check::new(ErrorCode::CreateTablePrivilege, &object).fail(
-                format!("{found} {}", list(&names)),
-                expected,
-                grants.join("; "),
-            )
+            Check::new(ErrorCode::CreateTablePrivilege, &object).fail(format!("{found} {}", list(&names)), expected, grants)
         })
     };
     let create = lacking("CREATE", &mut missing.iter().map(|table| table.target.clone()));
@@ -193,7 +190,7 @@ fn check_privileges(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
 }
 
 /// Checks for foreign key names that are already taken. They are unique per schema, and a renamed table keeps those that a user chose.
-async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<Vec<Finding>, Error> {
+async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let schemas: BTreeSet<&str> = missing.iter().map(|table| table.target.schema.as_str()).collect();
     for schema in schemas {
@@ -214,11 +211,11 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
                 findings.push(check.fail(
                     format!("table {schema}.{other} on the target has a constraint with the same name"),
                     "a name that is unique in the schema",
-                    format!(
-                        "ALTER TABLE {} DROP FOREIGN KEY {}; -- or drop that table, if it is an old copy",
+                    Action::sql(format!(
+                        "ALTER TABLE {} DROP FOREIGN KEY {}",
                         quote::qualified(schema, other),
                         quote::identifier(name)
-                    ),
+                    )),
                 ));
             }
         }
@@ -227,7 +224,7 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
 }
 
 /// Warns about what applications would find changed in the tables on a server of another family or version.
-fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Finding> {
+fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, server: ServerVersion) -> Option<Diagnostic> {
     let mut changes = Vec::new();
     let mut collations = BTreeSet::new();
     for (name, definition) in source
@@ -259,8 +256,7 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
         Check::new(ErrorCode::DefinitionTranslated, &format!("definitions on {server}")).warn(
             list(&changes),
             "the source's definitions. Applications may notice these changes after a switch",
-            "before you switch applications to the target, alter these tables there as needed: nothing fills a formerly generated \
-             column once the job has ended. To keep such a column generated, create its table on the target beforehand",
+            "before you switch applications to the target, alter these tables there as needed, because nothing fills a formerly generated column after that",
         )
     })
 }
@@ -268,7 +264,7 @@ fn check_translations(source: &SourceFacts, present: &BTreeSet<TableName>, serve
 /// Warns about expressions that depend on the time zone. The text of a TIMESTAMP depends on the session's time zone, and the job
 /// writes in UTC. A CHECK constraint may therefore reject a row on the target (`tables::doubtful_checks`), and generated values may
 /// differ.
-fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
+fn check_time_zones(tables: &[TableFacts]) -> Vec<Diagnostic> {
     let mut checks = Vec::new();
     let mut columns = Vec::new();
     let mut enforced = Vec::new();
@@ -305,7 +301,7 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
             ),
             "no CHECK constraints on TIMESTAMP columns, because the result of such a check depends on the session time zone, and \
              the rows have already passed the check on the source",
-            format!("-- when the target becomes the primary: {}", enforced.join("; ")),
+            Action::manual("wait until the target becomes the primary").then(enforced.into_iter().map(Action::sql).collect::<Action>()),
         ));
     }
     if !columns.is_empty() {
@@ -313,7 +309,7 @@ fn check_time_zones(tables: &[TableFacts]) -> Vec<Finding> {
         findings.push(check.warn(
             list(&columns),
             "the same values as on the source; the values may differ because the target recomputes them in UTC",
-            plain.join("; "),
+            Action::edit_job(format!("set {}", plain.join("; "))),
         ));
     }
     findings

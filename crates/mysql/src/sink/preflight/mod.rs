@@ -14,9 +14,9 @@ use futures_util::future::BoxFuture;
 use itertools::Itertools;
 use peer_flow::login::checks;
 use peer_replication::check::circular::{self, rings_with};
-use peer_replication::check::finding::{Check, Finding};
+use peer_replication::check::finding::Check;
 use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, MysqlSink};
 use peer_replication::scope::selection::target_schemas;
 use peer_schema::quote;
@@ -104,7 +104,7 @@ pub fn check_target<'a>(
 ///
 /// # Errors
 /// Same as `check_target`.
-pub(crate) async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
+pub(crate) async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()
@@ -120,7 +120,7 @@ async fn check_target_basics(
     spec: &JobSpec,
     sink: &MysqlSink,
     tables: &[&TableName],
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<Grants, Error> {
     findings.push(pair::check_endpoints(spec));
     findings.push(access::check_version("target", session).await?);
@@ -147,7 +147,7 @@ async fn target_details(
     session: &mut Session,
     grants: &Grants,
     tables: &[&TableName],
-    findings: &mut Vec<Finding>,
+    findings: &mut Vec<Diagnostic>,
 ) -> Result<(), Error> {
     findings.extend(target_server::check_durability(session).await?);
     findings.extend(target_server::check_own_binlog(session).await?);
@@ -170,7 +170,7 @@ async fn started_tables(session: &mut Session, spec: &JobSpec) -> BTreeSet<Strin
 }
 
 /// Returns a failure if the job has a multi-level foreign key cascade that this target would not carry out completely.
-async fn deep_cascade(session: &mut Session, endpoint: &Database, source: &SourceFacts) -> Result<Option<Finding>, Error> {
+async fn deep_cascade(session: &mut Session, endpoint: &Database, source: &SourceFacts) -> Result<Option<Diagnostic>, Error> {
     let Some(table) = &source.deep_cascade else { return Ok(None) };
     let mut apply = ApplySession::connect(endpoint).await?;
     let accepts_row_events = apply.accepts_row_events().await;
@@ -179,19 +179,15 @@ async fn deep_cascade(session: &mut Session, endpoint: &Database, source: &Sourc
         return Ok(None);
     }
     match cascade_check::require_engine_cascades(session, table).await {
-        Err(Error::Unsuitable {
-            object,
-            found,
-            expected,
-            fix,
-        }) => Ok(Some(
-            Check::new(ErrorCode::IncompleteCascade, &object).fail(found, expected, fix),
-        )),
+        Err(Error::Unsuitable(refusal)) => Ok(Some(Diagnostic {
+            code: ErrorCode::IncompleteCascade,
+            ..*refusal
+        })),
         other => other.map(|()| None),
     }
 }
 
-fn left_out(source: &SourceFacts) -> Option<Finding> {
+fn left_out(source: &SourceFacts) -> Option<Diagnostic> {
     (source.left_out > 0).then(|| {
         Check::new(ErrorCode::TablesNotChecked, "tables on the target").warn(
             format!("{} of the job's tables were not checked", source.left_out),

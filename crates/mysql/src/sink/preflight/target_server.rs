@@ -1,7 +1,7 @@
 //! Checks the target server: whether it is writable, who else writes to it, and what a crash would lose.
 
-use peer_replication::check::finding::{Check, Finding, Severity};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side};
 use peer_schema::quote;
 
 use crate::activity;
@@ -12,30 +12,35 @@ use crate::preflight::settings::{self, global, global_number};
 use crate::preflight::source_tables::list;
 use crate::session::Session;
 
-pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
+pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Diagnostic, Error> {
     let sql = format!(
         "SELECT @@GLOBAL.read_only, {}",
         session.flavor().global_or_off("super_read_only")
     );
     let flags = session.first::<(bool, bool)>(sql).await?;
     let check = Check::new(ErrorCode::TargetReadOnly, "target");
+    let exemption = (!grants.has_or_super("CONNECTION_ADMIN")).then(|| grant("CONNECTION_ADMIN", "*.*", grants));
+    // `read_only` stays on, so that applications remain locked out.
+    let unlock = session
+        .flavor()
+        .advice("super_read_only", "OFF")
+        .then(exemption.unwrap_or_default());
     let (found, fix) = match flags {
         Some((false, false)) => return Ok(check.ok("writable")),
-        Some((_, true)) => ("super_read_only = ON", session.flavor().advice("super_read_only", "OFF")),
+        Some((_, true)) => ("super_read_only = ON", unlock),
         _ if grants.has_or_super("CONNECTION_ADMIN") => {
             return Ok(check.ok("read-only, but not for this account"));
         }
         _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
     };
-    let fix = format!(
-        "{}; -- or point the endpoint at the writable server",
-        fix.trim_end_matches(';')
-    );
+    let fix = fix
+        .on(Side::Target)
+        .note("Do this only if the server is still meant to be written.");
     Ok(check.fail(found, "a server that this account may write to", fix))
 }
 
 /// Checks that commits survive a server crash. Otherwise a job's progress may fall behind what it has confirmed to the source.
-pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     for name in ["innodb_flush_log_at_trx_commit", "sync_binlog"] {
         let found = global_number(session, name).await?.unwrap_or(1);
@@ -55,16 +60,12 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Findin
 }
 
 /// Checks whether the target is a replica, which would apply changes from its own primary concurrently with the job.
-pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
+pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::TargetIsReplica, "replication on the target");
     // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
     // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
     let processes = match activity::all_processes(session).await {
-        Err(Error::Unsuitable {
-            found, expected, fix, ..
-        }) => {
-            return Ok(check.warn(found, expected, fix));
-        }
+        Err(Error::Unsuitable(refusal)) => return Ok(check.warn(refusal.found, refusal.expected, refusal.fix)),
         result => result?,
     };
     let threads = processes
@@ -75,7 +76,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
         return Ok(check.warn(
             format!("the target replicates from another server, with {threads} threads"),
             "one writer per table, because rows from replication and from the job may conflict",
-            "STOP REPLICA; -- or point the endpoint at this replica's source (see SHOW REPLICA STATUS)",
+            Action::sql("STOP REPLICA").note("Do this only if the replica is no longer needed."),
         ));
     }
     if !grants.has_global("PROCESS") {
@@ -86,7 +87,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
 }
 
 /// Checks the target's binlog settings. The target's replicas and any jobs that read from the target depend on that binlog.
-pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let flavor = session.flavor();
     let fixes = [
@@ -111,7 +112,7 @@ pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Findin
 }
 
 /// Checks for scheduled events in the target's schemas, which would write concurrently with the job.
-pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants: &Grants) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants: &Grants) -> Result<Vec<Diagnostic>, Error> {
     let check = Check::new(ErrorCode::TargetEvents, "events on the target");
     if schemas.is_empty() {
         return Ok(Vec::new());
@@ -128,7 +129,7 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
         return Ok(vec![if hidden.is_empty() {
             check.ok("none is enabled")
         } else {
-            let fix = fixes.collect::<Vec<_>>().join("; ");
+            let fix = fixes.collect();
             inconclusive(
                 check,
                 Severity::Warn,
@@ -140,11 +141,12 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
     let scheduler = global(session, "event_scheduler").await?.unwrap_or_default();
     let names: Vec<String> = events.iter().map(|(schema, name)| format!("{schema}.{name}")).collect();
     let found = format!("{} enabled, event_scheduler = {scheduler}", list(&names));
-    let fix: Vec<String> = events
+    let fix: Action = events
         .iter()
         .map(|(schema, name)| format!("ALTER EVENT {} DISABLE", quote::qualified(schema, name)))
+        .map(Action::sql)
         .collect();
     let expected = "no enabled events, because the same events run on the source, and the replicated rows would conflict with \
         the rows that the target's events write";
-    Ok(vec![check.warn(found, expected, fix.join("; "))])
+    Ok(vec![check.warn(found, expected, fix)])
 }

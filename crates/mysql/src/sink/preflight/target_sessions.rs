@@ -1,8 +1,8 @@
 //! Checks the sessions that the job's previous owner left on the target. A peer that takes the job over kills them first
 //! (PROCESSLIST, KILL), which needs no privilege if they belong to the same account.
 
-use peer_replication::check::finding::{Check, Finding};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::check::finding::Check;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_schema::quote;
 
@@ -17,7 +17,7 @@ use crate::session::Session;
 const KILL_PRIVILEGES: [&str; 2] = ["CONNECTION_ADMIN", "SUPER"];
 
 /// Checks that the account can kill the existing sessions.
-pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
+pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Diagnostic, Error> {
     let check = Check::new(ErrorCode::ForeignSessions, "sessions of the job on the target");
     let foreign = foreign(session, spec).await?;
     if foreign.is_empty() {
@@ -35,11 +35,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
         found,
         "sessions that all use the job's account, or the privilege to kill other accounts' sessions, because a peer must kill \
          the job's old sessions before it can take over the job",
-        format!(
-            "{}; -- also grant SYSTEM_USER if the other account has that privilege. Alternatively, stop the job before you \
-             change its account",
-            grant(KILL_PRIVILEGES[0], "*.*", grants)
-        ),
+        grant(KILL_PRIVILEGES[0], "*.*", grants).note("Also grant SYSTEM_USER if the other account has that privilege."),
     ))
 }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::check::finding::{Check, Finding, Severity};
+use peer_replication::check::finding::Check;
 use peer_replication::check::overlap::{self, Certainty, JobTableInfo, OverlappingTable};
 use peer_replication::check::{CheckRequest, SourceFacts, TableFacts};
-use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Severity};
 use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, StartPoint};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -40,7 +40,7 @@ pub(super) async fn check(
     grants: &Grants,
     begun: &BTreeSet<String>,
     question: &CheckRequest,
-) -> Result<Vec<Finding>, Error> {
+) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let mut present = Vec::new();
     let own = source.job_tables(spec);
@@ -87,7 +87,7 @@ async fn check_table(
     table: &TableFacts,
     known: Option<TableSchema>,
     existing: Option<ExistingTable>,
-) -> Result<Finding, Error> {
+) -> Result<Diagnostic, Error> {
     let name = &table.target;
     let object = format!("table {name} on the target");
     let check = Check::new(ErrorCode::TargetTable, &object);
@@ -120,7 +120,7 @@ async fn check_table(
                 "the same columns and key as {} (wider column types are allowed)",
                 table.source
             ),
-            format!("{away}; -- the job then recreates the table; or alter it to match the source's definition"),
+            away.note("If the table has other writers, alter it to match the source's definition instead."),
         ));
     }
     if existing.is_none() || !has_rows(session, name).await? {
@@ -131,17 +131,14 @@ async fn check_table(
         Some(ExistingTable::Merge) if table.has_key => "they are kept, unless the source has a row with the same key",
         Some(ExistingTable::Merge) => {
             let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";
-            let fix = format!("{away}; -- or give the source's table a primary key");
+            let fix = away;
             return Ok(check.fail("existing rows and no key", expected, fix));
         }
         _ => {
             return Ok(check.fail(
                 "existing rows",
                 "a table that is empty or does not exist, because the table is about to be copied",
-                format!(
-                    "{away}; -- or empty it with TRUNCATE TABLE. If it is a backup or an archive of the source table, set \
-                     existing_table = \"sync\" instead"
-                ),
+                away.note("A backup of the source table can stay if the job sets existing_table = \"sync\"."),
             ));
         }
     };
@@ -154,7 +151,7 @@ async fn data_loss_warning(
     name: &TableName,
     check: Check<'_>,
     consequence: &str,
-) -> Result<Finding, Error> {
+) -> Result<Diagnostic, Error> {
     let estimate = inspect::row_estimates(session, std::slice::from_ref(name)).await?;
     let rows = match estimate.first().copied().flatten() {
         Some(estimate) if estimate > COUNTED_ROWS_MAX => format!("about {estimate}"),
@@ -172,11 +169,11 @@ async fn data_loss_warning(
 
 /// Adjusts a finding for a table that the job already writes to. Such a table may have a different definition, because it is
 /// adapted when its replicated columns change.
-fn for_existing_table(finding: Finding) -> Finding {
+fn for_existing_table(finding: Diagnostic) -> Diagnostic {
     if finding.severity < Severity::Fail {
         return finding;
     }
-    Finding {
+    Diagnostic {
         severity: Severity::Warn,
         expected: format!(
             "{}, unless this update changes which columns are replicated, in which case the job adapts the table",
@@ -184,7 +181,7 @@ fn for_existing_table(finding: Finding) -> Finding {
         ),
         fix: finding
             .fix
-            .map(|fix| format!("nothing, if this update changes the table's columns or masks. Otherwise: {fix}")),
+            .note("Do not do this if the update changes the table's columns or masks."),
         ..finding
     }
 }
@@ -226,14 +223,18 @@ fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<
 
 /// Checks for triggers on the target. Changes made by the source's triggers are replicated as rows, so a trigger on the target
 /// would repeat those changes.
-async fn check_triggers(session: &mut Session, present: &[TableName], are_dropped: bool) -> Result<Vec<Finding>, Error> {
+async fn check_triggers(session: &mut Session, present: &[TableName], are_dropped: bool) -> Result<Vec<Diagnostic>, Error> {
     let check = Check::new(ErrorCode::TargetTriggers, "triggers on the target");
     let found = triggers(session, present).await?;
     if found.is_empty() {
         return Ok(vec![check.ok("none on the job's tables")]);
     }
     let names: Vec<String> = found.iter().map(|one| format!("{}.{}", one.table.schema, one.name)).collect();
-    let drops: Vec<String> = found.iter().map(|one| format!("DROP TRIGGER {}", one.quoted())).collect();
+    let drops: Action = found
+        .iter()
+        .map(|one| format!("DROP TRIGGER {}", one.quoted()))
+        .map(Action::sql)
+        .collect();
     let (severity, expected) = if are_dropped {
         (
             Severity::Warn,
@@ -245,12 +246,12 @@ async fn check_triggers(session: &mut Session, present: &[TableName], are_droppe
             "no triggers, because the rows that the source's triggers write are already replicated",
         )
     };
-    Ok(vec![check.finding(severity, list(&names), expected, drops.join("; "))])
+    Ok(vec![check.finding(severity, list(&names), expected, drops)])
 }
 
 /// Checks the TRIGGER privilege. The job keeps checking for triggers while it runs, so it also needs the privilege on tables that
 /// do not exist yet.
-fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Finding> {
+fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Diagnostic> {
     let tables: Vec<TableName> = source.tables.iter().map(|table| table.target.clone()).collect();
     let fix = grants.missing_grants(&["TRIGGER"], &tables)?;
     let hidden = "triggers, because a trigger on the target would duplicate the rows that are replicated from the source's \
@@ -265,7 +266,7 @@ fn check_trigger_privilege(source: &SourceFacts, grants: &Grants) -> Option<Find
 
 /// Checks for tables outside the job that have foreign keys to the job's tables. The job neither checks these foreign keys nor
 /// performs their cascades.
-async fn check_children(session: &mut Session, present: &[TableName], grants: &Grants) -> Result<Vec<Finding>, Error> {
+async fn check_children(session: &mut Session, present: &[TableName], grants: &Grants) -> Result<Vec<Diagnostic>, Error> {
     let check = Check::new(ErrorCode::ExternalForeignKeys, "foreign keys on the target");
     let mut found = Vec::new();
     for some in present.chunks(TABLES_PER_BATCH) {
@@ -297,13 +298,12 @@ async fn check_children(session: &mut Session, present: &[TableName], grants: &G
     Ok(vec![check.warn(
         format!("{} refer to tables of the job", list(&names)),
         "no references from tables outside the job, because rows in those tables may be orphaned",
-        "if the source has these tables, add them to the job. Otherwise keep their foreign keys, and check for orphaned rows \
-         after the source deletes a parent row or changes its key",
+        "replicate these tables too if the source has them; otherwise, check for orphaned rows after the source deletes a parent row or changes its key",
     )])
 }
 
 /// Checks for keyless tables on a server that requires or generates primary keys.
-async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
+async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
     let keyless: Vec<String> = source
         .tables
@@ -329,10 +329,7 @@ async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<V
         let is_on = global(session, name).await?.as_deref() == Some("ON");
         findings.push(if is_on && !keyless.is_empty() {
             let found = format!("ON, and no key in {}", list(&keyless));
-            let fix = format!(
-                "{}; -- or give the source's table a primary key",
-                session.flavor().advice(name, "OFF")
-            );
+            let fix = session.flavor().advice(name, "OFF");
             check.finding(severity, found, effect, fix)
         } else {
             check.ok(if is_on { "ON, and every table has a key" } else { "OFF" })

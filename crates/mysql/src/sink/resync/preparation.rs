@@ -4,7 +4,7 @@
 //! It runs before the commit that marks the table for resynchronization, and can be repeated after a crash.
 
 use mysql_async::prelude::Queryable;
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::resync::definition::{alignment, defer_unique_keys, has_same_order};
 use peer_replication::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
 use peer_replication::stream::ExistingRowsAction;
@@ -123,13 +123,11 @@ pub(crate) async fn prepare(
                 Some(error)
             }
             Err(mut error) => {
-                if let Error::Unsuitable { fix, .. } = &mut error
+                if let Error::Unsuitable(refusal) = &mut error
                     && !may_replace
                 {
-                    *fix =
-                        "remove these differences with ALTER TABLE on the target, then run `peer resync JOB`. The job does not \
-                        do that itself, because it could change data that the job does not own"
-                            .into();
+                    refusal.fix = Action::manual("remove these differences with ALTER TABLE on the target")
+                        .then(Remedy::ResyncKeepingPosition);
                 }
                 return Err(error);
             }
@@ -166,15 +164,12 @@ async fn require_no_marked_rows(
     if !has_rows_where(session, table.target_name(), &format!("{marked} AND {own}")).await? {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: format!("table {} on the target", table.target_name()),
-        found: format!("rows that are marked as deleted in `{old}`, which the job's `on_delete` no longer uses").into(),
-        expected: "no rows that a resynchronization would remove from the archive".into(),
-        fix: format!(
-            "restore `on_delete` with `peer submit --update`, or rename the column on the target to match it, or save and delete the \
-             rows with {marked}; then run `peer restart`"
-        ),
-    })
+    Err(Error::unsuitable(
+        format!("table {} on the target", table.target_name()),
+        format!("rows that are marked as deleted in `{old}`, which the job's `on_delete` no longer uses"),
+        "no rows that a resynchronization would remove from the archive",
+        Action::edit_job(format!("restore `on_delete`, so that the rows with {marked} are kept")),
+    ))
 }
 
 /// Fails if a column that only the target had, and that the source has now too, holds values of its own in the rows that match `rows`.
@@ -195,11 +190,11 @@ async fn require_no_values(session: &mut Session, table: &TableName, rows: &str,
         conn.query_first::<u8, _>(sql).await
     });
     searching.await?.map_or(Ok(()), |_| {
-        Err(Error::Unsuitable {
-            object: format!("table {table} on the target"),
-            found: format!("values in column {name}, which the job did not create, but which the source now has too").into(),
-            expected: "no values that a resynchronization would overwrite".into(),
-            fix: "rename or drop that column on the target, then run `peer restart`".into(),
-        })
+        Err(Error::unsuitable(
+            format!("table {table} on the target"),
+            format!("values in column {name}, which the job did not create, but which the source now has too"),
+            "no values that a resynchronization would overwrite",
+            "rename or drop that column on the target",
+        ))
     })
 }

@@ -8,10 +8,11 @@
 use std::time::Duration;
 
 use itertools::Itertools;
+use peer_replication::diagnostic::{Action, Side};
 use peer_schema::sql::name::TableName;
 
 use crate::connector::Database;
-use crate::error::Error;
+use crate::error::{Error, StartOver};
 use crate::flavor::FAILING_EXPRESSION;
 use crate::schema::inspect;
 use crate::session::Session;
@@ -260,12 +261,7 @@ impl ApplySession {
         let Some(table) = inspect::with_tool_triggers(&mut self.session, &tables).await?.pop() else {
             return Ok(());
         };
-        Err(Error::Waiting {
-            object: format!("table {table} on the target"),
-            found: format!("a new stream, because pt-online-schema-change has begun to alter {table} on the target"),
-            expected: "a stream that writes the table with SQL, which fires the tool's triggers".into(),
-            fix: "no action is needed".into(),
-        })
+        Err(Error::StartOver(StartOver::OnlineChangeBegan(table.clone())))
     }
 
     async fn with_settings_restored(
@@ -497,16 +493,15 @@ impl ApplySession {
         if packet.bytes() < self.packet_bytes_max {
             return Ok(());
         }
-        Err(Error::Unsuitable {
-            object: format!("table {}", first.table.schema.name),
-            found: format!(
+        Err(Error::unsuitable(
+            format!("table {}", first.table.schema.name),
+            format!(
                 "a row that takes {} bytes as SQL, max_allowed_packet {}",
                 packet.bytes(),
                 self.packet_bytes_max
-            )
-            .into(),
-            expected: "a row that fits in one packet".into(),
-            fix: "SET GLOBAL max_allowed_packet = 1073741824 on the target, then run `peer restart`".into(),
-        })
+            ),
+            "a row that fits in one packet",
+            Action::sql("SET GLOBAL max_allowed_packet = 1073741824").on(Side::Target),
+        ))
     }
 }

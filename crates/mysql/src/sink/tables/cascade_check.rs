@@ -28,14 +28,11 @@ pub(crate) async fn require_engine_cascades(session: &mut Session, table: &Table
     if has_unlogged_cascades(session).await? {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: format!("table {table} on the target"),
-        found: "a cascade that reaches the table through three foreign keys or a self-reference. The change cannot be sent as a \
-            row event, and this server does not cascade SQL statements to grandchild rows"
-            .into(),
-        expected: "a target that accepts row events for the parent table, or a target that uses native foreign keys".into(),
-        fix: "GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* to the job's account on the target, unset replica_skip_errors \
-              and give the parent table the source's column types; or start the target with innodb_native_foreign_keys = ON"
-            .into(),
-    })
+    Err(Error::unsuitable(
+        format!("table {table} on the target"),
+        "a cascade that reaches the table through three foreign keys or a self-reference. The change cannot be sent as a \
+            row event, and this server does not cascade SQL statements to grandchild rows",
+        "a target that accepts row events for the parent table, or a target that uses native foreign keys",
+        "on the target, GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* to the account, unset replica_skip_errors, and give the parent table the source's column types",
+    ))
 }

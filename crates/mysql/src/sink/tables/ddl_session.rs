@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::JobId;
 use peer_replication::resync::ownership::TableOwnership;
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
@@ -57,7 +57,7 @@ pub(crate) async fn relax_checks(session: &mut Session) -> Result<(), Error> {
 pub(crate) async fn statement(session: &mut Session, sql: &str, tables: &[&TableName]) -> Result<(), Error> {
     if let Some(table) = tables.iter().find(|table| !may_define_in(session, &table.schema)) {
         let excerpt = Redactable::sensitive(sql.chars().take(200).collect::<String>());
-        return Err(Error::refused(Fault::new(
+        return Err(Error::refused(Diagnostic::new(
             ErrorCode::StatementForbidden,
             "target",
             excerpt.map(|excerpt| {
@@ -67,8 +67,8 @@ pub(crate) async fn statement(session: &mut Session, sql: &str, tables: &[&Table
                 )
             }),
             "",
-            "if the statement is legitimate, allow its schema with `peer secret allow` and run `peer restart JOB`. Otherwise, the \
-             source or a peer has been compromised",
+            Action::manual("if the statement is legitimate, allow its schema with `peer secret allow`")
+                .note("Otherwise, the source or a peer has been compromised."),
         )));
     }
     let mut tries = 0;

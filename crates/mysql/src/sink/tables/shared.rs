@@ -9,8 +9,8 @@ use std::collections::HashSet;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::ids::{Incarnation, JobId, JobName};
-use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
 use peer_replication::scope::{ORIGIN_FIX, RowSubset, may_collide};
@@ -20,7 +20,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
-use crate::error::{Error, Fix};
+use crate::error::Error;
 use crate::meta_schema::TARGET_NAME;
 use crate::schema::inspect;
 use crate::session::Session;
@@ -237,68 +237,60 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
     let Some(other) = others.iter().find(|other| !is_apart(other)) else {
         return Ok(());
     };
-    Err(Error::Unsuitable {
-        object: format!("table {} on the target", target.name),
-        found: format!("that {} is also replicated into this table", other.who).into(),
-        expected: format!("rows from table {} only, because keys could collide", table.name),
-        fix: format!(
-            "to merge tables whose keys overlap, {ORIGIN_FIX}. Otherwise give the table another name with `to`, or restrict its key \
-             range with `where` in both jobs. If you know that the keys do not overlap, set merge = true in the table's [[tables]] \
-             entry instead"
-        ),
-    })
+    Err(Error::unsuitable(
+        format!("table {} on the target", target.name),
+        format!("that {} is also replicated into this table", other.who),
+        format!("rows from table {} only, because keys could collide", table.name),
+        Action::edit_job(format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap")),
+    ))
 }
 
 /// Returns the error for a statement that would also affect other writers' rows. `other` names such a writer, with a verb.
 pub(crate) fn shared_table_error(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
     let target = table.target_name();
-    Error::NotReplicable {
-        gtid: ddl.gtid.to_string(),
-        found: redactable!("`{}`, while {other} into {target} too", ddl.excerpt()),
-        expected: "a target table with no other writers, because the statement drops, truncates, renames or replaces the whole \
-            table"
-            .into(),
-        fix: Fix::with_remedy(
-            format!(
-                "to keep the rows of {} in {target}, skip the statement with on_ddl = {{ {} = \"skip\" }}",
-                table.name,
-                ddl.kind.as_str()
-            ),
-            Remedy::Resync,
-        ),
-    }
+    Error::not_replicable(
+        ddl.gtid.to_string(),
+        redactable!("`{}`, while {other} into {target} too", ddl.excerpt()),
+        "a target table with no other writers, because the statement drops, truncates, renames or replaces the whole \
+            table",
+        Action::from(Remedy::Resync).note(format!(
+            "Only on_ddl = {{ {} = \"skip\" }} keeps the rows of {} in {target}.",
+            ddl.kind.as_str(),
+            table.name
+        )),
+    )
 }
 
 /// Like `shared_table_error`, for a job with a loop guard, where any manual change on the target is replicated back to the source.
 pub(crate) fn two_way_table_error(ddl: &Ddl, table: &TableSchema) -> Error {
-    Error::NotReplicable {
-        gtid: ddl.gtid.to_string(),
-        found: ddl.excerpt().map(|statement| {
+    Error::not_replicable(
+        ddl.gtid.to_string(),
+        ddl.excerpt().map(|statement| {
             format!(
                 "`{statement}`, while {} has rows that the source does not send",
                 table.on_target().name
             )
         }),
-        expected: "a table that uses neither `where` nor `merge`, because the statement drops, truncates, renames or replaces \
-            the whole table"
-            .into(),
-        fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. Otherwise run `peer resync JOB --wins source`"
-            .into(),
-    }
+        "a table that uses neither `where` nor `merge`, because the statement drops, truncates, renames or replaces \
+            the whole table",
+        Action::manual("make sure that the statement is a DROP or TRUNCATE")
+            .then(Remedy::Skip)
+            .note("Any other needs `peer resync` with --wins source."),
+    )
 }
 
 /// Returns the error for a keyless copy that cannot restart, because its rows cannot be told from identical rows of other writers.
 pub(crate) fn reset_refused(table: &TableSchema) -> Error {
     let target = table.target_name();
-    Error::Unsuitable {
-        object: format!("table {target} on the target"),
-        found: format!("rows from other writers, but the copy of {} must restart", table.name).into(),
-        expected: "a target table with no other writers, or a table with a key".into(),
-        fix: format!(
+    Error::unsuitable(
+        format!("table {target} on the target"),
+        format!("rows from other writers, but the copy of {} must restart", table.name),
+        "a target table with no other writers, or a table with a key",
+        format!(
             "delete the rows of {} from {target} manually, remove the table from the job, and add it again",
             table.name
         ),
-    }
+    )
 }
 
 fn fold_case(name: &TableName) -> String {

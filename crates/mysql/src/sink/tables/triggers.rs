@@ -7,6 +7,7 @@
 //! The triggers of pt-online-schema-change are the exception. They copy each write into the tool's new table, so they must stay,
 //! and they must fire for the job's writes too. Row events fire no triggers, so such a table is written with SQL.
 
+use peer_replication::diagnostic::Action;
 use peer_replication::scope::is_tool_trigger;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -47,14 +48,13 @@ pub(crate) async fn require_privilege(owner: &mut Owner, tables: &[TableName]) -
     else {
         return Ok(());
     };
-    Err(Error::Unsuitable {
-        object: "triggers on the target".into(),
-        found: "not visible to this account".into(),
-        expected: "the privilege to see triggers, because a trigger on the target would duplicate the rows that are replicated \
-            from the source's triggers"
-            .into(),
+    Err(Error::unsuitable(
+        "triggers on the target",
+        "not visible to this account",
+        "the privilege to see triggers, because a trigger on the target would duplicate the rows that are replicated \
+            from the source's triggers",
         fix,
-    })
+    ))
 }
 
 /// Logs a warning if the account cannot see triggers, which means that the privilege was revoked after the job started.
@@ -154,15 +154,16 @@ fn refused(table: &TableName, triggers: &[Trigger]) -> Error {
     let own: Vec<&Trigger> = triggers.iter().filter(|trigger| trigger.table == *table).collect();
     let names: Vec<&str> = own.iter().map(|trigger| trigger.name.as_str()).collect();
     let quoted: Vec<String> = own.iter().map(|trigger| trigger.quoted()).collect();
-    Error::Unsuitable {
-        object: format!("table {table} on the target"),
-        found: format!("triggers: {}", names.join(", ")).into(),
-        expected: "no triggers, because the rows that the source's triggers write are already replicated".into(),
-        fix: format!(
-            "DROP TRIGGER {} on the target, then run `peer restart`; or set drop_triggers = true in [sink]",
-            quoted.join("; DROP TRIGGER ")
-        ),
-    }
+    Error::unsuitable(
+        format!("table {table} on the target"),
+        format!("triggers: {}", names.join(", ")),
+        "no triggers, because the rows that the source's triggers write are already replicated",
+        quoted
+            .iter()
+            .map(|name| Action::sql(format!("DROP TRIGGER {name}")))
+            .collect::<Action>()
+            .note("First save the definitions with SHOW CREATE TRIGGER."),
+    )
 }
 
 #[cfg(test)]

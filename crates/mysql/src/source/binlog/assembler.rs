@@ -13,15 +13,15 @@ use std::collections::VecDeque;
 use mysql_common::binlog::events::BinlogEventHeader;
 use peer_replication::ddl::TableImpact;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::ids::JobName;
-use peer_replication::job::Remedy;
 use peer_replication::redactable;
 use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::stream::{BinlogPosition, DdlStep, Origin, ReaderEvent, TransactionId, TransactionSet};
 use peer_schema::row::{Change, memory_bytes};
 
-use crate::error::{Error, Fix};
-use crate::error_fix::{GENERATE_OR_OMIT, RESYNC};
+use crate::error::Error;
+use crate::error_fix::log_full_rows;
 use crate::source::binlog::details::DetailReader;
 use crate::source::binlog::event::{self, CorruptEvent, Event, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::source::binlog::framer::{EmptyRange, LogEntry};
@@ -158,7 +158,7 @@ impl Assembler {
             (Some(_), Some(doubt)) => Err(self.refused(
                 "a change in statement format to a table outside the job",
                 REPLICABLE,
-                Fix::with_remedy(doubt.fix(), Remedy::Resync),
+                doubt.fix(),
             )),
             _ => Ok(None),
         }
@@ -206,14 +206,15 @@ impl Assembler {
         if !is_relevant {
             return Ok(None);
         }
-        Err(Error::NotReplicable {
-            gtid: gtid.to_string(),
-            found: "a sequence number that the originating server has already used, which can happen after a binary log is \
-                replayed"
-                .into(),
-            expected: "increasing GTIDs".into(),
-            fix: format!("set gtid_strict_mode = ON and run FLUSH BINARY LOGS on the source, then {RESYNC}").into(),
-        })
+        Err(Error::not_replicable(
+            gtid.to_string(),
+            "a sequence number that the originating server has already used, which can happen after a binary log is \
+                replayed",
+            "increasing GTIDs",
+            Action::sql("SET GLOBAL gtid_strict_mode = ON")
+                .then(Action::sql("FLUSH BINARY LOGS"))
+                .then(Remedy::Resync),
+        ))
     }
 
     fn read(&mut self, event: &Event, end: u64) -> Assembled {
@@ -316,7 +317,7 @@ impl Assembler {
             Err(MapError::Mismatch { object, found, expected }) => Err(self.refused(
                 format!("{object}: {found}"),
                 expected,
-                Fix::with_remedy("the table was changed without a logged statement", Remedy::Resync),
+                Action::from(Remedy::Resync).note("The table was changed without a logged statement."),
             )),
         }
     }
@@ -340,8 +341,7 @@ impl Assembler {
                     key.parent, key.name
                 ),
                 "cascades that are logged, or that a MySQL target can repeat",
-                "with a MySQL target, replicate both tables with all rows, columns and operations; otherwise, use the server on \
-                 which the change originated as the source. Then run `peer resync JOB`",
+                Action::edit_job("replicate both tables to MySQL with all rows, columns and operations").then(Remedy::Resync),
             ));
         }
         let Some(table) = table else { return Ok(None) };
@@ -362,7 +362,8 @@ impl Assembler {
             Err(RowsError::Incomplete(reason))
                 if self.scope.flavor.omits_generated_in_updates() && !table.schema.plain_columns().is_empty() =>
             {
-                let fix = format!("drop the table on the target and {GENERATE_OR_OMIT}; then {RESYNC}");
+                let fix = Action::edit_job("omit the generated column from `columns` in the table's [[tables]] entry")
+                    .then(Remedy::Resync);
                 return Err(self.refused(
                     format!("{name}: {reason}"),
                     "generated values, which this server does not log",
@@ -370,7 +371,7 @@ impl Assembler {
                 ));
             }
             Err(RowsError::Incomplete(reason)) => {
-                let fix = format!("set binlog_row_image = FULL on the source for all sessions, then {RESYNC}");
+                let fix = log_full_rows();
                 return Err(self.refused(format!("{name}: {reason}"), "binlog_row_image = FULL", fix));
             }
             Err(error) => return Err(self.broken(format!("{name}: {error}"))),
@@ -452,7 +453,7 @@ impl Assembler {
                     query.digest()
                 ),
                 "a transaction that changes only transactional tables",
-                Fix::with_remedy("convert the tables that this transaction wrote to InnoDB", Remedy::Resync),
+                Action::from(Remedy::Resync).note("Convert the tables that this transaction wrote to InnoDB."),
             )),
             Verb::Xa => self.xa_statement(query, end),
             Verb::Other if open.is_void => self.commit(end),
@@ -526,7 +527,7 @@ impl Assembler {
             }),
             Effect::Refused(_) if open.is_skipped => self.commit(end),
             Effect::Refused(TableImpact::Rows) if open.is_in_body => self.statement_rows(statement),
-            Effect::Refused(touch) => Err(self.not_replicable(touch, &WriteRisk::Text.fix(), statement)),
+            Effect::Refused(touch) => Err(self.not_replicable(touch, WriteRisk::Text.fix(), statement)),
         }
     }
 
@@ -537,7 +538,7 @@ impl Assembler {
                 self.unchecked = tables.map(|tables| (statement.clone().into_owned(), tables));
                 Ok(None)
             }
-            Err(doubt) => Err(self.not_replicable(TableImpact::Rows, &doubt.fix(), statement)),
+            Err(doubt) => Err(self.not_replicable(TableImpact::Rows, doubt.fix(), statement)),
         }
     }
 
@@ -604,7 +605,7 @@ impl Assembler {
                     Redactable::sensitive(xid.to_string())
                 ),
                 "no XA transaction in the prepared state when the job starts",
-                Fix::with_remedy("the transaction's rows cannot be read from the binary log", Remedy::Resync),
+                Action::from(Remedy::Resync).note("The transaction's rows cannot be read from the binary log."),
             ));
         };
         let own = self.open.as_ref().filter(|_| !is_skipped);
@@ -649,12 +650,12 @@ impl Assembler {
             kind::ANONYMOUS_GTID => Err(self.refused(
                 "a transaction without GTID",
                 "gtid_mode = ON",
-                format!("set gtid_mode = ON on the source, then {RESYNC}"),
+                Action::manual("set gtid_mode = ON on the source").then(Remedy::Resync),
             )),
             kind::INCIDENT => Err(self.refused(
                 "an incident event, which means that the source's binary log lacks events",
                 "a complete binlog",
-                Fix::with_remedy("the source's error log says why the events were lost", Remedy::Resync),
+                Action::from(Remedy::Resync).note("The source's error log says why the events were lost."),
             )),
             _ if flags & FLAG_IGNORABLE != 0 => Ok(None),
             unknown => Err(self.refused(
@@ -690,18 +691,13 @@ impl Assembler {
         }
     }
 
-    fn refused(&self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Fix>) -> Error {
-        Error::NotReplicable {
-            gtid: self.transaction(),
-            found: found.into(),
-            expected: expected.into(),
-            fix: fix.into(),
-        }
+    fn refused(&self, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Action>) -> Error {
+        Error::not_replicable(self.transaction(), found, expected, fix)
     }
 
     /// Returns the error for a statement that cannot be replicated. `rows_fix` is the advice for a change in statement format.
-    fn not_replicable(&self, touch: TableImpact, rows_fix: &str, statement: &Statement<'_>) -> Error {
-        let unreadable = "the job cannot tell what the statement did to its tables";
+    fn not_replicable(&self, touch: TableImpact, rows_fix: Action, statement: &Statement<'_>) -> Error {
+        let unreadable = Action::from(Remedy::Resync);
         let (what, fix) = match touch {
             TableImpact::Rows => ("a change in statement format", rows_fix),
             TableImpact::Definition => ("a definition change of a replicated table", unreadable),
@@ -709,7 +705,7 @@ impl Assembler {
         };
         let schema = statement.default_schema();
         let found = redactable!("{what}, `{}` in schema `{schema}`", statement.digest());
-        self.refused(found, REPLICABLE, Fix::with_remedy(fix, Remedy::Resync))
+        self.refused(found, REPLICABLE, fix)
     }
 }
 

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use peer_replication::ddl::row_statement::analyse;
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -41,23 +42,20 @@ pub(crate) enum WriteRisk {
 }
 
 impl WriteRisk {
-    /// Returns the fix to suggest to the operator.
-    pub(crate) fn fix(&self) -> String {
+    pub(crate) fn fix(&self) -> Action {
         let reason = match self {
             Self::Text => String::new(),
-            Self::Cascade(table) => format!("a foreign key may have cascaded to {table}; "),
-            Self::Invisible(table) => format!(
-                "to let the job check that no view or trigger was involved, GRANT SELECT, TRIGGER ON {} to the source account \
-                 and run `peer restart`; or, ",
-                quote::table(table)
-            ),
-            Self::ViewOrTrigger(table) => format!("{table} is a view or has a trigger; "),
-            Self::Changed(table) => format!("{table} or its triggers may have changed since the statement ran; "),
+            Self::Cascade(table) => format!("A foreign key may have cascaded to {table}. "),
+            Self::Invisible(table) => {
+                let grant = format!("GRANT SELECT, TRIGGER ON {} to the source account", quote::table(table));
+                return Action::manual(grant).note("The job can then check that no view or trigger was involved.");
+            }
+            Self::ViewOrTrigger(table) => format!("{table} is a view or has a trigger. "),
+            Self::Changed(table) => format!("{table} or its triggers may have changed since. "),
         };
-        format!(
-            "{reason}if the statement changed no table of the job, you can skip it with `peer skip` and run `peer restart`. \
-             Set binlog_format = ROW for all sessions of the source"
-        )
+        Action::from(Remedy::Resync).note(format!(
+            "{reason}It recurs unless all source sessions use binlog_format = ROW."
+        ))
     }
 }
 

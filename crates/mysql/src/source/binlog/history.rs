@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer_replication::diagnostic::{ErrorCode, Fault};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::database::address;
 use peer_replication::stream::retention::BinlogExtent;
 use peer_replication::stream::{DumpStart, FIRST_EVENT, Fingerprint, TransactionId, TransactionSet};
@@ -181,12 +181,11 @@ pub(crate) fn changed(address: &str, evidence: &str) -> Error {
 }
 
 fn unproven(address: &str, found: String) -> Error {
-    Error::refused(Fault::new(
+    Error::refused(Diagnostic::new(
         ErrorCode::HistoryChanged,
         format!("source {address}"),
         found,
         "",
-        "the target may hold rows that the source has lost, so save what you need first. If another server has the original \
-         history, point the job at it and run `peer restart JOB`",
+        Action::from(Remedy::Resync).note("The target may hold rows that the source has lost, so save what you need first."),
     ))
 }

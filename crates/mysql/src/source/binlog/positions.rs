@@ -85,11 +85,13 @@ pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<
 
 /// Returns the position in file form for a binlog file and offset.
 pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSet, Error> {
-    TransactionSet::before(place).map_err(|error| Error::Unsuitable {
-        object: format!("binary log of {}", session.address()),
-        found: format!("the file name `{}`", error.found).into(),
-        expected: "NAME.NUMBER with letters, digits, `.`, `-` and `_` only".into(),
-        fix: "restart the server with a different log_bin base name, or enable GTIDs".into(),
+    TransactionSet::before(place).map_err(|error| {
+        Error::unsuitable(
+            format!("binary log of {}", session.address()),
+            format!("the file name `{}`", error.found),
+            "NAME.NUMBER with letters, digits, `.`, `-` and `_` only",
+            "restart the server with a different log_bin base name, or enable GTIDs",
+        )
     })
 }
 
@@ -120,11 +122,13 @@ pub(crate) fn parse_status(session: &Session, mut row: Option<mysql_async::Row>)
         let offset = row.take_opt(1)?.ok()?;
         Some(BinlogPosition { file, offset })
     });
-    position.ok_or_else(|| Error::Unsuitable {
-        object: session.address().to_owned(),
-        found: "no binary log".into(),
-        expected: "log_bin = ON".into(),
-        fix: "start the source with --log-bin and binlog_format = ROW".into(),
+    position.ok_or_else(|| {
+        Error::unsuitable(
+            session.address().to_owned(),
+            "no binary log",
+            "log_bin = ON",
+            "start the source with --log-bin and binlog_format = ROW",
+        )
     })
 }
 

@@ -2,10 +2,10 @@
 //!
 //! `stages::relay` stores the bytes. They are exactly what the server sent, so no table definitions are needed here.
 
+use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::stream::TransactionSet;
 
 use crate::error::Error;
-use crate::error_fix::RESYNC;
 use crate::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::source::binlog::event::kind;
 use crate::source::binlog::marks::{Mark, TransactionMarks};
@@ -52,8 +52,8 @@ impl<'a> DumpPlayer<'a> {
 
 /// Returns the error for an unreadable relay log. Another peer may have a readable one.
 pub(crate) fn unreadable(reason: impl ToString) -> Error {
-    Error::Failover {
-        found: format!("the relay log cannot be read: {}", reason.to_string()).into(),
-        fix: format!("if no other peer has a relay log, {RESYNC}"),
-    }
+    Error::failover(
+        format!("the relay log cannot be read: {}", reason.to_string()),
+        Action::manual("make sure that no other peer has a relay log").then(Remedy::ResyncKeepingPosition),
+    )
 }

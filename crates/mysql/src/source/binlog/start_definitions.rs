@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use peer_replication::ddl::statement::{self, DdlStatement};
 use peer_replication::ddl::{ReplicatedNames, TableImpact};
+use peer_replication::diagnostic::Action;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
 use peer_replication::redactable;
@@ -140,16 +141,13 @@ impl TableHistory {
 fn refusal(statement: &Redactable, head: &TransactionHead, end: &BinlogPosition) -> Error {
     let gtid = &head.gtid;
     let time = rfc3339(head.local_commit_us / 1000);
-    Error::Unsuitable {
-        object: "the job's start position".into(),
-        found: redactable!("a later schema change, `{}` (transaction {gtid} at {time})", statement),
-        expected: "a position after the last schema change to the job's tables, because their earlier definitions are unknown"
-            .into(),
-        fix: format!(
-            "bring the target up to date through this statement, for example from a later backup or with mysqlbinlog, and start \
-             after it: start = {{ file = \"{}\", position = {} }}. Alternatively, set start = \"snapshot\" and \
-             existing_table = \"sync\", or run `peer resync JOB` if the job has been submitted",
+    Error::unsuitable(
+        "the job's start position",
+        redactable!("a later schema change, `{}` (transaction {gtid} at {time})", statement),
+        "a position after the last schema change to the job's tables, because their earlier definitions are unknown",
+        Action::edit_job(format!(
+            "bring the target up to date through this statement, and set start = {{ file = \"{}\", position = {} }}",
             end.file, end.offset
-        ),
-    }
+        )),
+    )
 }

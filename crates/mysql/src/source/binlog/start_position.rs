@@ -102,12 +102,12 @@ pub(crate) async fn executed_before(
             positions::before(session, start)
         }
         None => Ok(executed),
-        Some(found) => Err(Error::Unsuitable {
-            object: format!("position {}:{} of {}", start.file, start.offset, session.address()),
-            found: found.into(),
-            expected: "the beginning of a transaction".into(),
-            fix: format!("choose a position from SHOW BINLOG EVENTS IN '{}'", start.file),
-        }),
+        Some(found) => Err(Error::unsuitable(
+            format!("position {}:{} of {}", start.file, start.offset, session.address()),
+            found,
+            "the beginning of a transaction",
+            format!("choose a position from SHOW BINLOG EVENTS IN '{}'", start.file),
+        )),
     }
 }
 
@@ -123,12 +123,12 @@ async fn require_file(session: &mut Session, file: &str) -> Result<(), Error> {
         return Ok(());
     }
     let name = |file: Option<&(String, u64)>| file.map(|(name, _)| name.clone()).unwrap_or_default();
-    Err(Error::Unsuitable {
-        object: format!("binlog file `{file}` of {}", session.address()),
-        found: "a file that was purged or never existed".into(),
-        expected: format!("one of `{}` to `{}`", name(files.first()), name(files.last())),
-        fix: "start from a position in one of these files, or copy with start = \"snapshot\"".into(),
-    })
+    Err(Error::unsuitable(
+        format!("binlog file `{file}` of {}", session.address()),
+        "a file that was purged or never existed",
+        format!("one of `{}` to `{}`", name(files.first()), name(files.last())),
+        "start from a position in one of these files, or copy with start = \"snapshot\"",
+    ))
 }
 
 /// Validates and returns a GTID set from the job definition. The server must have executed the whole set.
@@ -142,21 +142,19 @@ pub(crate) async fn checked_set(session: &mut Session, given: &TransactionSet) -
     if missing.is_empty() && (form != PositionForm::File || !given.is_empty()) {
         return require_unambiguous(session, given, &executed).await.map(|()| given.clone());
     }
-    Err(Error::Unsuitable {
-        object: format!("the job's start position on server {}", session.address()),
-        found: format!("{} that this server has not executed", missing.describe()).into(),
-        expected: "only transactions that the server has already executed, because the job would skip any listed transaction \
-            that the server executes later"
-            .into(),
-        fix: match form {
+    Err(Error::unsuitable(
+        format!("the job's start position on server {}", session.address()),
+        format!("{} that this server has not executed", missing.describe()),
+        "only transactions that the server has already executed, because the job would skip any listed transaction \
+            that the server executes later",
+        match form {
             PositionForm::Gtids => {
                 "use this server's SELECT @@GLOBAL.gtid_executed from the time when the target's data was copied"
             }
             PositionForm::Domains => "use this server's SELECT @@gtid_binlog_pos from the time when the target's data was copied",
             PositionForm::File => "the server has no GTIDs: set start = { file = …, position = … }",
-        }
-        .into(),
-    })
+        },
+    ))
 }
 
 /// Refuses a start position that does not uniquely determine which transactions precede it.
@@ -176,12 +174,12 @@ async fn require_unambiguous(session: &mut Session, given: &TransactionSet, exec
     } else {
         return Ok(());
     };
-    Err(Error::Unsuitable {
-        object: format!("the job's start position on server {}", session.address()),
-        found: found.into(),
-        expected: "a position that unambiguously identifies which transactions precede it".into(),
-        fix: "specify the backup's file and offset: start = { file = …, position = … }".into(),
-    })
+    Err(Error::unsuitable(
+        format!("the job's start position on server {}", session.address()),
+        found,
+        "a position that unambiguously identifies which transactions precede it",
+        "specify the backup's file and offset: start = { file = …, position = … }",
+    ))
 }
 
 /// Returns the next event of a dump, and whether it is inside a compressed transaction.
@@ -281,11 +279,11 @@ impl TimeSearch<'_> {
     }
 
     fn refusal(&self, found: String, expected: &str) -> Error {
-        Error::Unsuitable {
-            object: format!("start time of the job on {}", self.session.address()),
-            found: format!("{}, but {found}", rfc3339(self.seconds * 1000)).into(),
-            expected: expected.into(),
-            fix: "correct the time, or copy with start = \"snapshot\"".into(),
-        }
+        Error::unsuitable(
+            format!("start time of the job on {}", self.session.address()),
+            format!("{}, but {found}", rfc3339(self.seconds * 1000)),
+            expected,
+            "correct the time, or copy with start = \"snapshot\"",
+        )
     }
 }

@@ -24,7 +24,7 @@ use tracing::info;
 use crate::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::connector::Database;
 use crate::error::Error;
-use crate::error_fix::{NOT_COMPUTABLE, RESYNC};
+use crate::error_fix::NOT_COMPUTABLE;
 use crate::schema::inspect;
 use crate::server_load::ServerLoad;
 use crate::session::Session;
@@ -443,15 +443,12 @@ pub(super) fn explain_generated(table: &TableSchema, error: Error) -> Error {
     if names.is_empty() || !error.server_code().is_some_and(|code| NOT_COMPUTABLE.contains(&code)) {
         return error;
     }
-    Error::Unsuitable {
-        object: format!("generated column {} of table {}", names.join(" or "), table.name),
-        found: redactable!("a row for which the source cannot compute the column: {}", error.message()),
-        expected: "a column that can be read in every row".into(),
-        fix: format!(
-            "correct the row on the source, and run `peer restart`. Alternatively, omit the column from `columns` in the table's \
-             [[tables]] entry, and {RESYNC}"
-        ),
-    }
+    Error::unsuitable(
+        format!("generated column {} of table {}", names.join(" or "), table.name),
+        redactable!("a row for which the source cannot compute the column: {}", error.message()),
+        "a column that can be read in every row",
+        "correct the row on the source",
+    )
 }
 
 /// Returns the clauses from FROM onward that select the rows of a range that match `filter`, in key order. A table without a key

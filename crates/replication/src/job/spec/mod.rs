@@ -27,8 +27,8 @@ pub use self::servers::{source_endpoint, target_endpoint};
 pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::fault::Fault;
 use crate::ids::JobName;
 use crate::job::database::{DatabaseSpec, Secret};
 use crate::job::kafka::sink::KafkaSink;
@@ -183,9 +183,9 @@ impl JobSpec {
     ///
     /// # Errors
     /// The job writes to Kafka.
-    pub fn require_mysql(&self, what: &str) -> Result<&MysqlSink, Fault> {
+    pub fn require_mysql(&self, what: &str) -> Result<&MysqlSink, Diagnostic> {
         self.sink.as_mysql().ok_or_else(|| {
-            Fault::new(
+            Diagnostic::new(
                 ErrorCode::NeedsMysqlTarget,
                 format!("{what} for job {}", self.name),
                 "a job that writes to Kafka",

@@ -221,14 +221,12 @@ impl TableSql {
     }
 
     fn missing_document(&self, at: usize) -> Error {
-        Error::Unsuitable {
-            object: format!("column {} of table {}", self.quoted[at], self.name()),
-            found: "a partial JSON update whose row image lacks the old document".into(),
-            expected: format!("the whole document, because {} stores JSON as text", self.flavor),
-            fix: "set binlog_row_image = FULL or binlog_row_value_options = '' on the source. Then run `peer skip`, and \
-                  `peer resync` for the table"
-                .into(),
-        }
+        Error::unsuitable(
+            format!("column {} of table {}", self.quoted[at], self.name()),
+            "a partial JSON update whose row image lacks the old document",
+            format!("the whole document, because {} stores JSON as text", self.flavor),
+            "set binlog_row_value_options = '' on the source, skip the transaction with `peer skip`, and resynchronize the table",
+        )
     }
 
     /// Appends partial JSON updates as nested function calls, such as `JSON_REMOVE(JSON_REPLACE(j, '$.a', 1), '$.b')`.

@@ -6,8 +6,8 @@
 
 mod foreign_charsets;
 
-use peer_replication::check::finding::Severity;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Severity};
 use peer_replication::job::ExistingTable;
 use peer_replication::stream::ExistingRowsAction;
 use peer_schema::definition::{ServerVersion, TableDefinition, for_target};
@@ -24,6 +24,7 @@ use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::{counters, ddl_session};
 use crate::storage_engine::non_innodb_engine;
+use crate::suggested_sql::rename_to_backup;
 
 /// Error code when the account has no schema-level privilege.
 const SCHEMA_DENIED: u16 = 1044;
@@ -96,15 +97,12 @@ pub(crate) async fn old_rows(
         ExistingTable::Sync => ExistingRowsAction::Compared,
         _ if !has_rows(session, name).await? => ExistingRowsAction::None,
         ExistingTable::Merge if table.key.is_none() => {
-            return Err(Error::Unsuitable {
-                object: format!("table {name} on the target"),
-                found: "existing rows and no key to match them with the source's rows".into(),
-                expected: "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key".into(),
-                fix: format!(
-                    "TRUNCATE TABLE {} on the target, or give the source's table a primary key",
-                    quote::table(name)
-                ),
-            });
+            return Err(Error::unsuitable(
+                format!("table {name} on the target"),
+                "existing rows and no key to match them with the source's rows",
+                "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key",
+                rename_to_backup(name),
+            ));
         }
         ExistingTable::Merge => ExistingRowsAction::Compared,
         _ => ExistingRowsAction::Emptied,
@@ -149,12 +147,12 @@ pub(crate) fn require_features(table: &TableSchema, server: ServerVersion) -> Re
     if missing.is_empty() {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: format!("table {} on the target", table.name),
-        found: Redactable::sensitive(format!("{server} has no equivalent of {}", missing.join(", or of "))),
-        expected: "a definition that the target can express".into(),
-        fix: "create the table on the target yourself without this feature, remove the feature on the source, or exclude the table from the job".into(),
-    })
+    Err(Error::unsuitable(
+        format!("table {} on the target", table.name),
+        Redactable::sensitive(format!("{server} has no equivalent of {}", missing.join(", or of "))),
+        "a definition that the target can express",
+        "create the table on the target yourself without this feature",
+    ))
 }
 
 /// Sets the session's default schema. A server that lacks a built-in function looks for a stored function of that name in the
@@ -180,20 +178,19 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
     };
     let constraint = &key.name;
     let key = key.body_sql(&name.schema);
-    Err(Error::Unsuitable {
-        object: format!("table {name} on the target"),
-        found: format!(
+    Err(Error::unsuitable(
+        format!("table {name} on the target"),
+        format!(
             "no foreign key that matches `{constraint}` on the source; the target needs this foreign key because the source does \
              not log cascaded changes"
-        )
-        .into(),
-        expected: format!("the same foreign key: {key}"),
-        fix: format!(
-            "ALTER TABLE {} ADD CONSTRAINT {} {key} on the target, then run `peer restart`",
+        ),
+        format!("the same foreign key: {key}"),
+        Action::sql(format!(
+            "ALTER TABLE {} ADD CONSTRAINT {} {key}",
             quote::table(name),
             quote::identifier(constraint)
-        ),
-    })
+        )),
+    ))
 }
 
 /// Refuses an existing table whose rows would not commit and roll back together with the job's progress.
@@ -201,12 +198,12 @@ pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> R
     let Some(engine) = non_innodb_engine(session, name).await? else {
         return Ok(());
     };
-    Err(Error::Unsuitable {
-        object: format!("table {name} on the target"),
-        found: format!("engine {engine}").into(),
-        expected: "engine InnoDB".into(),
-        fix: format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name)),
-    })
+    Err(Error::unsuitable(
+        format!("table {name} on the target"),
+        format!("engine {engine}"),
+        "engine InnoDB",
+        Action::sql(format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name))),
+    ))
 }
 
 pub(crate) async fn has_rows(session: &mut Session, name: &TableName) -> Result<bool, Error> {
@@ -218,16 +215,12 @@ pub(crate) async fn require_empty(session: &mut Session, name: &TableName) -> Re
     if !table_exists(session, name).await? || !has_rows(session, name).await? {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: format!("table {name} on the target"),
-        found: "existing rows".into(),
-        expected: "a table that is empty or does not exist, because the table is about to be copied".into(),
-        fix: format!(
-            "DROP TABLE {} on the target, or TRUNCATE the table if you want to keep its indexes. Alternatively, set \
-             existing_table = \"sync\" or \"truncate\". If the table is already identical to the source, set start = \"now\"",
-            quote::table(name)
-        ),
-    })
+    Err(Error::unsuitable(
+        format!("table {name} on the target"),
+        "existing rows",
+        "a table that is empty or does not exist, because the table is about to be copied",
+        rename_to_backup(name),
+    ))
 }
 
 /// Checks that source and target are different servers. Otherwise each table would be its own target, and every change would
@@ -237,7 +230,7 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Err
     if finding.severity != Severity::Fail {
         return Ok(());
     }
-    Err(Error::unsuitable(finding.fault()))
+    Err(Error::unsuitable_because(finding.clone()))
 }
 
 /// Drops a table if it exists. Other DDL statements carry their origin in a comment, but the server removes comments when it logs
@@ -304,12 +297,12 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
     if mismatches.is_empty() {
         return Ok(());
     }
-    Err(Error::Unsuitable {
-        object: format!("table {} on the target", table.name),
-        found: mismatches.join(", ").into(),
-        expected: "the same columns and key as the source table (wider column types are allowed)".into(),
-        fix: "drop the table on the target so that the job recreates it, or alter it to match the source's definition".into(),
-    })
+    Err(Error::unsuitable(
+        format!("table {} on the target", table.name),
+        mismatches.join(", "),
+        "the same columns and key as the source table (wider column types are allowed)",
+        "alter the table on the target to match the source's definition",
+    ))
 }
 
 /// Returns how an existing table differs from what the job needs; empty if it can be used.

@@ -1,0 +1,122 @@
+//! Accidents on the target.
+
+use super::{PrintedFix, screen, streaming};
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+
+const INSERT: &str = "INSERT INTO {}.t VALUES (1000, 'longer than three')";
+
+/// Damages the target, so that the source's `change` stops the job with `code`.
+fn recover(name: &str, damage: &str, change: &str, code: &str) {
+    let cluster = streaming(name);
+    cluster.on_target(&[damage]);
+    cluster.on_source(&[change]);
+    PrintedFix::await_for(&cluster, code).run(&cluster);
+}
+
+fn restore_type(name: &str, column: &str, narrow: &str, original: &str) {
+    let cluster = streaming(name);
+    cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY {column} {narrow}")]);
+    cluster.on_source(&[INSERT]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1308").saying(&format!("change column `{column}`"));
+    cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY {column} {original}")]);
+    fix.run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn dropped_table_is_copied_again() {
+    recover("notable", "DROP TABLE {}.t", INSERT, "PEER1327");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn dropped_schema_is_copied_again() {
+    recover("noschema", "DROP SCHEMA {}", INSERT, "PEER1327");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn dropped_table_is_copied_again_after_an_alter() {
+    recover("noalter", "DROP TABLE {}.t", "ALTER TABLE {}.t ADD w INT", "PEER1327");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn dropped_column_is_restored() {
+    recover("nocolumn", "ALTER TABLE {}.t DROP v", INSERT, "PEER1308");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn added_check_constraint_is_disabled() {
+    recover(
+        "checked",
+        "ALTER TABLE {}.t ADD CONSTRAINT c CHECK (id < 9)",
+        INSERT,
+        "PEER1308",
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn truncated_table_is_filled_again() {
+    recover("emptied", "TRUNCATE {}.t", "UPDATE {}.t SET v = 'b'", "PEER1314");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn duplicate_row_is_overwritten() {
+    recover("doubled", "INSERT INTO {}.t VALUES (1000, 'local')", INSERT, "PEER1314");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn shortened_column_is_widened() {
+    restore_type("short", "v", "VARCHAR(3)", "TEXT");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn narrowed_key_is_widened() {
+    restore_type("small", "id", "TINYINT", "INT");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn lost_progress_is_rebuilt() {
+    let cluster = streaming("nometa");
+    cluster.job_command("pause");
+    cluster.await_status("the sink has ended", |status| status["sink"]["peer"].is_null());
+    cluster.on_target(&[&format!("DROP SCHEMA {}", cluster.schema.meta)]);
+    cluster.on_source(&[INSERT]);
+    cluster.job_command("resume");
+    PrintedFix::await_for(&cluster, "PEER1324").run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn trigger_is_dropped() {
+    let cluster = streaming("triggered");
+    cluster.on_target(&["CREATE TRIGGER {}.twice BEFORE INSERT ON {}.t FOR EACH ROW SET NEW.v = 'x'"]);
+    cluster.job_command("restart");
+    PrintedFix::await_for(&cluster, "PEER1315").run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn jobs_with_the_same_unreachable_target_are_shown_once() {
+    let mut cluster = TestCluster::builder("shared").tables(&["t"]).one_peer().build();
+    for name in ["first", "second"] {
+        name.clone_into(&mut cluster.job.name);
+        // Nobody listens on port 1.
+        let file = cluster.edited_file(&[(&format!("port = {}\n", servers().target.port), "port = 1\n")]);
+        cluster.cli(&["submit", &file, "--no-check"]);
+    }
+    // The overview omits the details of a job whose owner is slow to answer.
+    let overview = crate::support::wait::until("the jobs are grouped", super::LIMIT, || {
+        Some(screen(&cluster, &["status"])).filter(|text| text.contains("2 jobs have the same problem with 127.0.0.1:1"))
+    });
+    println!("{overview}");
+    assert_eq!(overview.matches("\nfix ").count(), 1, "{overview}");
+}
