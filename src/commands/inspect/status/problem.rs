@@ -192,7 +192,7 @@ fn binlog_at_risk(view: &StatusView) -> Option<Problem> {
                 fix,
             ));
         }
-        ..60_000 => "at any moment".to_owned(),
+        1..60_000 => "at any moment".to_owned(),
         ms => format!("in {}", span(ms)),
     };
     let fix = resume(view).unwrap_or_else(|| "keep the binary logs on the source for longer".into());
