@@ -102,3 +102,31 @@ fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     sites.cli(&["purge", "0-1", "--yes"]);
     until("the relay log is deleted", LIMIT, || (!folder.exists()).then_some(()));
 }
+
+/// A kill in the middle of a transaction leaves the same incomplete segment as a full log does.
+#[test]
+#[ignore = "needs MySQL"]
+fn partly_recorded_transaction_does_not_use_up_the_relay_log() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("relaytail").site_tables().one_peer().build();
+    let job_file = |limit: &str| sites.site_job_file_with((0, &format!("relay = \"{limit}\"")), (1, ""), "");
+    sites.start_job_from(&job_file("5 MiB"));
+    sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);
+    sites.await_site_equal(&sites.servers[1]);
+    await_recorded(&sites);
+    sites.cli(&["stop", "0-1", "--fence"]);
+    sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'keeps the segment')"]);
+    await_recorded(&sites);
+
+    // 6 MB in one transaction.
+    sites.on_site(0, &["BEGIN", MANY_ROWS, MANY_ROWS, "COMMIT"]);
+    until("the relay log is full", LIMIT, || {
+        (sites.cli(&["status", "0-1"])["binlog"]["relay_fault"] == "the relay log is full").then_some(())
+    });
+    sites.cli(&["submit", "--update", &job_file("8 MiB")]);
+    await_recorded(&sites);
+
+    purge(&sites);
+    sites.cli(&["resume", "0-1"]);
+    sites.await_site_equal(&sites.servers[1]);
+}

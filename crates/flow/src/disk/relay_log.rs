@@ -5,8 +5,8 @@
 //! with ChaCha20-Poly1305, and its offset is authenticated so that frames cannot be reordered. The key is in `peer.redb`. Every
 //! call blocks on the disk.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -85,9 +85,7 @@ impl RelayLog {
         let indexes = files(&self.path)
             .map(|file| file.path())
             .filter(|path| path.extension().is_some_and(|end| end == "json"));
-        let mut segments: Vec<RelaySegment> = indexes
-            .filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok())
-            .collect();
+        let mut segments: Vec<RelaySegment> = indexes.filter_map(|path| read_index(&path)).collect();
         segments.sort_by_key(|segment| segment.number);
         segments
     }
@@ -99,16 +97,25 @@ impl RelayLog {
             .sum()
     }
 
-    /// Creates a segment's file, overwriting any file with the same number that a crash left behind.
+    /// Creates a segment's file, overwriting any file with the same number that a crash left behind. The file is locked
+    /// until it is dropped.
     pub fn create(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
         create_dir(&self.path)?;
         let file = self.file(segment, |path| File::create(path))?;
+        file.file.lock().map_err(|error| failed("lock", &file.path, &error))?;
         file.commit(segment)?;
         Ok(file)
     }
 
     pub fn open(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
         self.file(segment, |path| File::open(path))
+    }
+
+    /// Frees the frames after a segment's last commit, which an interrupted recording leaves behind. A segment that is still being
+    /// written is not changed.
+    pub fn trim(&self, segment: &RelaySegment) -> Result<(), StoreError> {
+        let mut file = self.file(segment, |path| File::options().read(true).write(true).open(path))?;
+        file.trim().map_err(|error| failed("truncate", &file.path, &error))
     }
 
     /// Deletes a segment. Files that cannot be deleted still count against the size limit.
@@ -136,6 +143,10 @@ impl RelayLog {
 
 fn files(folder: &Path) -> impl Iterator<Item = fs::DirEntry> {
     fs::read_dir(folder).into_iter().flatten().flatten()
+}
+
+fn read_index(path: &Path) -> Option<RelaySegment> {
+    serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
 
 /// A segment file that is open for writing or reading. Each frame consists of its length, a random nonce and the encrypted bytes.
@@ -192,12 +203,39 @@ impl SegmentFile {
         Ok(Some(bytes))
     }
 
-    fn read_frame(&mut self) -> io::Result<Vec<u8>> {
+    fn trim(&mut self) -> io::Result<()> {
+        match self.file.try_lock() {
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            locked => locked?,
+        }
+        // The index is read under the lock, because a writer that is being canceled may still commit.
+        let Some(segment) = read_index(&self.path.with_extension("json")) else {
+            return Ok(());
+        };
+        let file_bytes = self.file.metadata()?.len();
+        // Finding the end takes one read per frame, so a segment that can free less than a frame is skipped.
+        if file_bytes <= segment.bytes + FRAME_BYTES as u64 {
+            return Ok(());
+        }
+        let mut end = 0;
+        while self.offset < segment.bytes {
+            let length = self.read_length()?;
+            end = self.file.seek(SeekFrom::Current((NONCE_LEN + length + MAX_TAG_LEN) as i64))?;
+            self.offset += length as u64;
+        }
+        self.file.set_len(end.min(file_bytes))
+    }
+
+    fn read_length(&mut self) -> io::Result<usize> {
         let mut length = [0; 4];
-        let mut nonce = [0; NONCE_LEN];
         self.file.read_exact(&mut length)?;
+        Ok((u32::from_be_bytes(length) as usize).min(FRAME_BYTES))
+    }
+
+    fn read_frame(&mut self) -> io::Result<Vec<u8>> {
+        let length = self.read_length()?;
+        let mut nonce = [0; NONCE_LEN];
         self.file.read_exact(&mut nonce)?;
-        let length = (u32::from_be_bytes(length) as usize).min(FRAME_BYTES);
         let mut bytes = vec![0; length + MAX_TAG_LEN];
         self.file.read_exact(&mut bytes)?;
         self.key
@@ -210,5 +248,38 @@ impl SegmentFile {
 
     fn associated_data(&self) -> Aad<String> {
         Aad::from(format!("{} {}", self.label, self.offset))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trim_frees_only_the_uncommitted_frames_of_a_closed_segment() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let log = RelayFolder::new(data_dir.path(), &[7; 32]).log_of(&JobId::new(JobName("orders".into()), Incarnation(1)));
+        let stale_index = RelaySegment::default();
+        let committed = RelaySegment {
+            bytes: 6,
+            ..RelaySegment::default()
+        };
+        let mut writer = log.create(&stale_index).unwrap();
+        writer.append(b"one").unwrap();
+        writer.append(b"two, and the start of three").unwrap();
+        writer.commit(&committed).unwrap();
+        let committed_bytes = log.disk_bytes();
+        writer.append(&vec![3; 2 * FRAME_BYTES]).unwrap();
+        let written_bytes = log.disk_bytes();
+
+        log.trim(&stale_index).unwrap();
+        assert_eq!(log.disk_bytes(), written_bytes);
+        drop(writer);
+        log.trim(&stale_index).unwrap();
+        assert_eq!(log.disk_bytes(), committed_bytes);
+
+        let mut reader = log.open(&committed).unwrap();
+        let frames: Vec<_> = std::iter::from_fn(|| reader.read(&committed).unwrap()).collect();
+        assert_eq!(frames.concat(), b"onetwo");
     }
 }

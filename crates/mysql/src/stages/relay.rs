@@ -14,6 +14,7 @@ use peer_replication::stream::TransactionSet;
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
+use tracing::warn;
 
 use crate::connector::Database;
 use crate::error::Error;
@@ -102,11 +103,7 @@ pub fn record<'a>(
         // Write the new segment's index before deleting the old segments, so that at least one index always exists. After a restart,
         // the job's position is read from the oldest index.
         let file = block_in_place(|| log.create(&segment))?;
-        block_in_place(|| {
-            old.iter()
-                .filter(|old| old.gtids.is_subset_of(&options.from))
-                .for_each(|old| log.remove(old))
-        });
+        block_in_place(|| reclaim_space(log, &old, &options.from));
         let room = bytes_max.saturating_sub(block_in_place(|| log.disk_bytes()) + INDEX_BYTES);
         let session = session::connect(database).await?;
         check_server(session.address(), session.server_uuid(), &segment.server_uuid)?;
@@ -118,6 +115,16 @@ pub fn record<'a>(
             error = source.failed() => Err(error.into()),
         }
     })
+}
+
+fn reclaim_space(log: &RelayLog, segments: &[RelaySegment], applied: &TransactionSet) {
+    for segment in segments {
+        if segment.gtids.is_subset_of(applied) {
+            log.remove(segment);
+        } else if let Err(error) = log.trim(segment) {
+            warn!(%error, "cannot free the unused end of a relay log segment");
+        }
+    }
 }
 
 /// Writes a dump until a transaction ends after `segment_bytes`. Returns false if it needs more than `room` bytes on disk.
