@@ -372,6 +372,15 @@ fn copy_waits_for_a_logged_commit_on_mariadb() {
     assert_copy_waits_for_commit("mariadb-10.11", "DO 0");
 }
 
+/// Waits until the source's clock shows another second, and returns that time in RFC 3339 format.
+fn await_next_second(cluster: &TestCluster) -> String {
+    let now = || cluster.text(&cluster.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%sZ')");
+    let start = now();
+    until("the next second", Duration::from_secs(5), || {
+        Some(now()).filter(|time| *time != start)
+    })
+}
+
 /// Prepared transactions leave holes in the position, a skip names one transaction, and a start names a time.
 fn assert_commands_accept_positions(source: &str) {
     let mut cluster = cluster_for_pair(source, source);
@@ -380,11 +389,7 @@ fn assert_commands_accept_positions(source: &str) {
         "FLUSH BINARY LOGS",
         "INSERT INTO {}.t VALUES (2, 'backup')",
     ]);
-    let now = || cluster.text(&cluster.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%sZ')");
-    let written = now();
-    let time = until("the next second", Duration::from_secs(5), || {
-        Some(now()).filter(|time| *time != written)
-    });
+    let time = await_next_second(&cluster);
     cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'a')", "FLUSH BINARY LOGS"]);
     let starting_at = |time: &str| schema_file(&cluster, &[("\"snapshot\"", &format!("{{ time = \"{time}\" }}"))]);
     assert_mentions(
@@ -430,6 +435,8 @@ fn assert_commands_accept_positions(source: &str) {
         "3,4,6,7,8"
     );
 
+    // These servers log whole seconds, so a history that is replaced within one second has the same times.
+    await_next_second(&cluster);
     // The new history grows past the job's position.
     cluster.job_command("pause");
     let is_mysql_8 = cluster.runtime.block_on(cluster.source.dialect()) == Dialect::MySql;
