@@ -122,9 +122,14 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         && submit.wait
     {
         terminal::eprint(&answer.text(WIDTH_DEFAULT));
-        let code = watch::follow(client, submitted, submit.timeout, is_json, watch::success_message)?;
+        let follow = |job| {
+            watch::follow(client, job, submit.timeout, is_json, |status| {
+                Ok(watch::success_message(status))
+            })
+        };
+        let code = follow(submitted)?;
         return match &submitted.reverse {
-            Some(reverse) if code == 0 => watch::follow(client, reverse, submit.timeout, is_json, watch::success_message),
+            Some(reverse) if code == 0 => follow(reverse),
             _ => Ok(code),
         };
     }

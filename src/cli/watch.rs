@@ -39,13 +39,13 @@ enum Verdict {
 /// With `is_json`, the last status is printed on stdout regardless of the outcome, and any error goes to stderr.
 ///
 /// # Errors
-/// The job is stuck or the wait timed out (exit 1), the user pressed Ctrl-C (130), or the peer is unreachable (3).
+/// The job is stuck or the wait timed out (exit 1), the user pressed Ctrl-C (130), the peer is unreachable (3), or `summary` fails.
 pub(crate) fn follow(
     client: &Client,
     submitted: &SubmitView,
     limit: Duration,
     is_json: bool,
-    summary: impl FnOnce(&StatusView) -> String,
+    summary: impl FnOnce(&StatusView) -> Result<String, CommandError>,
 ) -> Result<u8, CommandError> {
     let runtime = command_runtime()?;
     let mut watch = Watch {
@@ -60,6 +60,7 @@ pub(crate) fn follow(
         .unwrap_or_else(|| Err(watch.interrupted()));
     watch.progress.finish();
     let Some(last) = watch.last else { return outcome.map(|()| 0) };
+    let outcome = outcome.and_then(|()| summary(&last.view));
     if is_json {
         terminal::print_line(last.json.trim_end());
         return Ok(outcome.map_or_else(
@@ -67,11 +68,10 @@ pub(crate) fn follow(
                 terminal::eprint_line(&error.to_string());
                 error.kind.exit_code()
             },
-            |()| 0,
+            |_| 0,
         ));
     }
-    outcome?;
-    terminal::print_line(&summary(&last.view));
+    terminal::print_line(&outcome?);
     Ok(0)
 }
 

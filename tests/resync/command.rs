@@ -1,12 +1,14 @@
 //! What `peer resync` prints: its answer, `--wait` and `--dry-run`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{counts, fill};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
+use crate::support::wait::until;
 
 /// Runs `peer resync`, checks its exit code and that it prints each of `expected`, and returns its output.
 fn assert_resync(cluster: &TestCluster, options: &[&str], code: i32, expected: &[&str]) -> String {
@@ -125,4 +127,36 @@ fn dry_run_prints_a_few_rows_and_exports_all() {
     assert!(row("id=4")["target"]["v"] == "é".repeat(200_000));
     assert!(row("id=5")["error"].is_string());
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1_203);
+
+    // A killed export leaves either every row under the requested name, or nothing.
+    std::fs::remove_file(&path).unwrap();
+    let arguments = [&["resync", &cluster.job.name], &options[..]].concat();
+    let mut export = cluster.peers.any().command(&arguments).spawn().unwrap();
+    until("the export has begun", Duration::from_secs(30), || {
+        folder.path().read_dir().unwrap().next()
+    })
+    .unwrap();
+    export.kill().unwrap();
+    export.wait().unwrap();
+    if let Ok(text) = std::fs::read_to_string(&path) {
+        assert_eq!(text.lines().count(), rows.len());
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn wait_fails_for_a_misspelled_table_in_a_replicated_schema() {
+    let cluster = TestCluster::builder("resynctypo").tables(&["t"]).one_peer().build();
+    cluster.cli(&["submit", &cluster.edited_file(&[("table = \"t\"\n", "")]), "--wait"]);
+    cluster.on_source(&["CREATE TABLE {}.items (id INT PRIMARY KEY)"]);
+    assert_resync(
+        &cluster,
+        &["--table", &cluster.expand("{}.items"), "--yes", "--wait"],
+        0,
+        &["1 table"],
+    );
+
+    let options = ["--table", &cluster.expand("{}.itmes"), "--yes", "--wait"];
+    assert_resync(&cluster, &options, 1, &["PEER1741", ".itmes"]);
+    assert_resync(&cluster, &[&options[..], &["--json"]].concat(), 1, &["PEER1741"]);
 }

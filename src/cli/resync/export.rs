@@ -1,16 +1,16 @@
 //! `peer resync --dry-run --output FILE`: writes every differing row to a file while the comparison runs.
 //!
-//! The peer sends each part only once, so a failed request is not repeated. The file is removed instead, because an operator may rely
-//! on it as the last copy of these rows.
+//! The peer sends each part only once, so a failed request is not repeated. The file gets its name only when it is complete,
+//! because an operator may rely on it as the last copy of these rows.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use serde_json::Value;
+use tempfile::NamedTempFile;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::client::Client;
@@ -26,24 +26,30 @@ use crate::telemetry::terminal;
 pub(super) fn run(client: &Client, mut verify: Verify, path: &Path) -> Result<VerifyView, CommandError> {
     verify.export = Some(rand::random());
     let runtime = command_runtime()?;
-    let created = File::options().write(true).create_new(true).mode(0o600).open(path);
-    let file = created.map_err(|error| unwritable(path, &error))?;
-    let outcome = client.run(&verify).and_then(|_| {
-        let interrupted = || {
-            CommandError::new(
-                CommandErrorKind::Interrupted,
-                incomplete(path, "interrupted by Ctrl-C".into()),
-            )
-        };
-        runtime
-            .block_on(until_interrupted(download(client, &verify, file, path)))
-            .unwrap_or_else(|| Err(interrupted()))
-            .inspect_err(|_| stop_comparison(client, &verify))
-    });
-    outcome.inspect_err(|_| drop(fs::remove_file(path)))
+    let draft = create_draft(path).map_err(|error| unwritable(path, &error))?;
+    client.run(&verify)?;
+    let interrupted = || {
+        CommandError::new(
+            CommandErrorKind::Interrupted,
+            incomplete(path, "interrupted by Ctrl-C".into()),
+        )
+    };
+    runtime
+        .block_on(until_interrupted(download(client, &verify, draft, path)))
+        .unwrap_or_else(|| Err(interrupted()))
+        .inspect_err(|_| stop_comparison(client, &verify))
 }
 
-async fn download(client: &Client, verify: &Verify, mut file: File, path: &Path) -> Result<VerifyView, CommandError> {
+/// Creates a file with mode 0600 next to `path`, which must not exist.
+fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
+    if path.symlink_metadata().is_ok() {
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
+    }
+    let (folder, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidFilename)?;
+    tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(folder)
+}
+
+async fn download(client: &Client, verify: &Verify, mut draft: NamedTempFile, path: &Path) -> Result<VerifyView, CommandError> {
     let fetch = Verify {
         fetch: true,
         ..verify.clone()
@@ -61,9 +67,12 @@ async fn download(client: &Client, verify: &Verify, mut file: File, path: &Path)
             return Err(CommandError::failed(incomplete(path, reason)));
         }
         let text = std::mem::take(&mut report.exported);
-        file.write_all(text.as_bytes()).map_err(|error| unwritable(path, &error))?;
+        draft.write_all(text.as_bytes()).map_err(|error| unwritable(path, &error))?;
         if report.is_done {
-            file.sync_all().map_err(|error| unwritable(path, &error))?;
+            draft.as_file().sync_all().map_err(|error| unwritable(path, &error))?;
+            draft
+                .persist_noclobber(path)
+                .map_err(|failure| unwritable(path, &failure.error))?;
             warn_of_missing_values(path).map_err(|error| unwritable(path, &error))?;
             return Ok(view);
         }

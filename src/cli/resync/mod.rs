@@ -3,14 +3,18 @@
 mod export;
 mod report;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use peer_replication::diagnostic::Diagnostics;
 
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
 use crate::cli::{watch, watch_verification};
 use crate::commands::error::CommandError;
+use crate::commands::inspect::status::StatusView;
 use crate::commands::inspect::verify::VerifyView;
-use crate::commands::job::resync::{Resync, ResyncView};
+use crate::commands::job::resync::{Resync, ResyncView, unknown_table};
 use crate::telemetry::terminal;
 
 /// Follows a resynchronization to its end, and returns the exit code. The request is part of the job's scope, and a job counts as
@@ -18,8 +22,21 @@ use crate::telemetry::terminal;
 pub(super) fn follow(client: &Client, requested: &ResyncView, limit: Duration, is_json: bool) -> Result<u8, CommandError> {
     terminal::eprint_line(&requested.headline());
     watch::follow(client, &requested.job, limit, is_json, |status| {
-        report::summary(status, &requested.tables)
+        require_tables(status, &requested.tables)?;
+        Ok(report::summary(status, &requested.tables))
     })
+}
+
+/// The request was checked only against the job's patterns, which also match a misspelled name. Nothing is checked if the status
+/// has no report from the sink.
+fn require_tables(status: &StatusView, requested: &[String]) -> Result<(), CommandError> {
+    if status.copy.tables.is_none() {
+        return Ok(());
+    }
+    let reported: BTreeSet<String> = status.copy.tables_detail.iter().map(report::source_name).collect();
+    let missing = requested.iter().filter(|name| !reported.contains(*name));
+    let diagnostics = Diagnostics(missing.map(|name| unknown_table(&status.name, name)).collect());
+    diagnostics.or(()).map_err(CommandError::failed)
 }
 
 /// Compares both sides, and prints what `resync` would change.

@@ -24,8 +24,7 @@ pub(super) fn summary(status: &StatusView, requested: &[String]) -> String {
         // The sink has ended, or the answering peer has no direct link to it.
         return format!("{} has finished the resynchronization.", status.name);
     }
-    let name = |table: &TableProgress| format!("{}.{}", table.schema, table.table);
-    let is_requested = |table: &&TableProgress| requested.is_empty() || requested.contains(&name(table));
+    let is_requested = |table: &&TableProgress| requested.is_empty() || requested.contains(&source_name(table));
     let mut tables: Vec<_> = status.copy.tables_detail.iter().filter(is_requested).collect();
     let mut total = ResyncCounts::default();
     for table in &tables {
@@ -43,12 +42,16 @@ pub(super) fn summary(status: &StatusView, requested: &[String]) -> String {
     tables.retain(|table| changed_rows(table) != ResyncCounts::default());
     tables.sort_by_key(|table| Reverse(changed_rows(table).written + changed_rows(table).deleted));
     for table in tables.iter().take(LIST_MAX) {
-        let _ = write!(text, "\n  {}: {}", name(table), counts_text(changed_rows(table)));
+        let _ = write!(text, "\n  {}: {}", source_name(table), counts_text(changed_rows(table)));
     }
     if tables.len() > LIST_MAX {
         let _ = write!(text, "\n  and {} more", tables.len() - LIST_MAX);
     }
     text
+}
+
+pub(super) fn source_name(table: &TableProgress) -> String {
+    format!("{}.{}", table.schema, table.table)
 }
 
 /// If the table had to be copied, all of its rows were written.

@@ -280,17 +280,16 @@ async fn reverse_job_fault(peer: &PeerHandle, spec: &JobSpec) -> Option<Diagnost
 /// Returns a fault for each table that the job does not replicate.
 fn unknown(spec: &JobSpec, tables: &[TableName]) -> Vec<Diagnostic> {
     let is_unknown = |table: &&TableName| choose_one(&spec.tables, &spec.selection, table).is_none();
-    let fault = |table: &TableName| {
-        Diagnostic::new(
-            ErrorCode::UnknownTable,
-            format!("table {table}"),
-            format!("job {} does not replicate this table", spec.name),
-            "the source name of a table that the job replicates",
-            format!(
-                "`peer status {}` lists the tables; spell the names as on the source",
-                spec.name
-            ),
-        )
-    };
-    tables.iter().filter(is_unknown).map(fault).collect()
+    let diagnostic = |table: &TableName| unknown_table(&spec.name.0, &table.to_string());
+    tables.iter().filter(is_unknown).map(diagnostic).collect()
+}
+
+pub(crate) fn unknown_table(job: &str, table: &str) -> Diagnostic {
+    Diagnostic::new(
+        ErrorCode::UnknownTable,
+        format!("table {table}"),
+        format!("job {job} does not replicate this table"),
+        "the source name of a table that the job replicates",
+        format!("`peer status {job}` lists the tables; spell the names as on the source"),
+    )
 }
