@@ -49,6 +49,13 @@ fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
     tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(folder)
 }
 
+/// Durably renames the draft, unless `path` has been created in the meantime.
+fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
+    draft.as_file().sync_all()?;
+    draft.persist_noclobber(path)?;
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
 async fn download(client: &Client, verify: &Verify, mut draft: NamedTempFile, path: &Path) -> Result<VerifyView, CommandError> {
     let fetch = Verify {
         fetch: true,
@@ -69,10 +76,7 @@ async fn download(client: &Client, verify: &Verify, mut draft: NamedTempFile, pa
         let text = std::mem::take(&mut report.exported);
         draft.write_all(text.as_bytes()).map_err(|error| unwritable(path, &error))?;
         if report.is_done {
-            draft.as_file().sync_all().map_err(|error| unwritable(path, &error))?;
-            draft
-                .persist_noclobber(path)
-                .map_err(|failure| unwritable(path, &failure.error))?;
+            publish(draft, path).map_err(|error| unwritable(path, &error))?;
             warn_of_missing_values(path).map_err(|error| unwritable(path, &error))?;
             return Ok(view);
         }

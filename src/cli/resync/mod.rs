@@ -28,9 +28,9 @@ pub(super) fn follow(client: &Client, requested: &ResyncView, limit: Duration, i
 }
 
 /// The request was checked only against the job's patterns, which also match a misspelled name. Nothing is checked if the status
-/// has no report from the sink.
+/// lists no tables, and the summary then says so.
 fn require_tables(status: &StatusView, requested: &[String]) -> Result<(), CommandError> {
-    if status.copy.tables.is_none() {
+    if status.copy.tables_detail.is_empty() {
         return Ok(());
     }
     let reported: BTreeSet<String> = status.copy.tables_detail.iter().map(report::source_name).collect();

@@ -9,6 +9,7 @@ use peer_replication::job::TableProgress;
 use peer_replication::stream::ResyncCounts;
 use peer_replication::verify::{DifferenceKind, ListedDifference, TableResult, Verdict, VerifyRequest};
 use peer_schema::printable::one_line;
+use peer_schema::sql::name::TableName;
 
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::inspect::status::StatusView;
@@ -20,9 +21,12 @@ const EXAMPLES_MAX: usize = 3;
 
 /// Summarizes a finished resynchronization of the `requested` tables, or of all tables if there are none.
 pub(super) fn summary(status: &StatusView, requested: &[String]) -> String {
-    if status.copy.tables.is_none() {
-        // The sink has ended, or the answering peer has no direct link to it.
-        return format!("{} has finished the resynchronization.", status.name);
+    if status.copy.tables_detail.is_empty() {
+        // The sink has ended or is restarting, or the answering peer has no direct link to it.
+        return format!(
+            "{} has finished the resynchronization, but this peer cannot confirm which tables it covered.",
+            status.name
+        );
     }
     let is_requested = |table: &&TableProgress| requested.is_empty() || requested.contains(&source_name(table));
     let mut tables: Vec<_> = status.copy.tables_detail.iter().filter(is_requested).collect();
@@ -51,7 +55,7 @@ pub(super) fn summary(status: &StatusView, requested: &[String]) -> String {
 }
 
 pub(super) fn source_name(table: &TableProgress) -> String {
-    format!("{}.{}", table.schema, table.table)
+    TableName::new(&table.schema, &table.table).to_string()
 }
 
 /// If the table had to be copied, all of its rows were written.
