@@ -1,12 +1,11 @@
 //! Accidents on the source.
 
-use super::{PrintedFix, streaming};
-use crate::support::cluster::TestCluster;
+use super::{PrintedFix, orders, streaming};
 
 #[test]
 #[ignore = "needs MySQL"]
-fn change_in_statement_format_is_resynchronized() {
-    let cluster = streaming("statement");
+fn peer1318_change_in_statement_format_is_resynchronized() {
+    let cluster = streaming(orders());
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (2, 'as a statement')"]);
     PrintedFix::await_for(&cluster, "PEER1318").run(&cluster);
 }
@@ -14,7 +13,7 @@ fn change_in_statement_format_is_resynchronized() {
 #[test]
 #[ignore = "needs MySQL"]
 fn unlogged_schema_change_is_resynchronized() {
-    let cluster = streaming("unlogged");
+    let cluster = streaming(orders());
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 2)"]);
     PrintedFix::await_for(&cluster, "PEER1318").run(&cluster);
@@ -22,12 +21,8 @@ fn unlogged_schema_change_is_resynchronized() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn purged_binary_log_is_resynchronized() {
-    let mut cluster = TestCluster::builder("expired")
-        .tables(&["t"])
-        .private_source(&[])
-        .one_peer()
-        .start();
+fn peer1326_purged_binary_log_is_resynchronized() {
+    let mut cluster = orders().private_source(&[]).start();
     cluster.peers.kill_all();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')"]);
     cluster.purge_source_logs();
@@ -38,12 +33,8 @@ fn purged_binary_log_is_resynchronized() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn statement_logging_is_switched_off() {
-    let cluster = TestCluster::builder("format")
-        .tables(&["t"])
-        .private_source(&[])
-        .one_peer()
-        .build();
+fn peer1356_statement_logging_is_switched_off() {
+    let cluster = orders().private_source(&[]).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL binlog_format = STATEMENT"]);
     cluster.submit_unchecked();
     PrintedFix::await_for(&cluster, "PEER1356").run(&cluster);
@@ -52,11 +43,7 @@ fn statement_logging_is_switched_off() {
 #[test]
 #[ignore = "needs MySQL"]
 fn offline_mode_is_ended() {
-    let cluster = TestCluster::builder("offline")
-        .tables(&["t"])
-        .private_source(&[])
-        .one_peer()
-        .start();
+    let cluster = orders().private_source(&[]).start();
     cluster.on_source(&["SET GLOBAL offline_mode = ON", "INSERT INTO {}.t VALUES (1, 'a')"]);
     PrintedFix::await_for(&cluster, "PEER1308").run(&cluster);
 }

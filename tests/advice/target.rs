@@ -1,91 +1,87 @@
 //! Accidents on the target.
 
-use super::{PrintedFix, screen, streaming};
-use crate::support::cluster::TestCluster;
+use super::{PrintedFix, orders, screen, streaming};
 use crate::support::servers::servers;
 
 const INSERT: &str = "INSERT INTO {}.t VALUES (1000, 'longer than three')";
 
 /// Damages the target, so that the source's `change` stops the job with `code`.
-fn recover(name: &str, damage: &str, change: &str, code: &str) {
-    let cluster = streaming(name);
+fn recover(damage: &str, change: &str, code: &str) {
+    let cluster = streaming(orders());
     cluster.on_target(&[damage]);
     cluster.on_source(&[change]);
     PrintedFix::await_for(&cluster, code).run(&cluster);
 }
 
-fn restore_type(name: &str, column: &str, narrow: &str, original: &str) {
-    let cluster = streaming(name);
+fn restore_type(column: &str, narrow: &str, original: &str) {
+    let cluster = streaming(orders());
     cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY {column} {narrow}")]);
     cluster.on_source(&[INSERT]);
-    let fix = PrintedFix::await_for(&cluster, "PEER1308").saying(&format!("change column `{column}`"));
-    cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY {column} {original}")]);
-    fix.run(&cluster);
+    PrintedFix::await_for(&cluster, "PEER1308")
+        .follow(&format!("change column `{column}`"), || {
+            cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY {column} {original}")]);
+        })
+        .run(&cluster);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn dropped_table_is_copied_again() {
-    recover("notable", "DROP TABLE {}.t", INSERT, "PEER1327");
+fn peer1327_dropped_table_is_copied_again() {
+    recover("DROP TABLE {}.t", INSERT, "PEER1327");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn dropped_schema_is_copied_again() {
-    recover("noschema", "DROP SCHEMA {}", INSERT, "PEER1327");
+    recover("DROP SCHEMA {}", INSERT, "PEER1327");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn dropped_table_is_copied_again_after_an_alter() {
-    recover("noalter", "DROP TABLE {}.t", "ALTER TABLE {}.t ADD w INT", "PEER1327");
+    recover("DROP TABLE {}.t", "ALTER TABLE {}.t ADD w INT", "PEER1327");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn dropped_column_is_restored() {
-    recover("nocolumn", "ALTER TABLE {}.t DROP v", INSERT, "PEER1308");
+fn peer1308_dropped_column_is_restored() {
+    recover("ALTER TABLE {}.t DROP v", INSERT, "PEER1308");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn added_check_constraint_is_disabled() {
-    recover(
-        "checked",
-        "ALTER TABLE {}.t ADD CONSTRAINT c CHECK (id < 9)",
-        INSERT,
-        "PEER1308",
-    );
+    recover("ALTER TABLE {}.t ADD CONSTRAINT c CHECK (id < 9)", INSERT, "PEER1308");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn truncated_table_is_filled_again() {
-    recover("emptied", "TRUNCATE {}.t", "UPDATE {}.t SET v = 'b'", "PEER1314");
+    recover("TRUNCATE {}.t", "UPDATE {}.t SET v = 'b'", "PEER1314");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn duplicate_row_is_overwritten() {
-    recover("doubled", "INSERT INTO {}.t VALUES (1000, 'local')", INSERT, "PEER1314");
+fn peer1314_duplicate_row_is_overwritten() {
+    recover("INSERT INTO {}.t VALUES (1000, 'local')", INSERT, "PEER1314");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn shortened_column_is_widened() {
-    restore_type("short", "v", "VARCHAR(3)", "TEXT");
+    restore_type("v", "VARCHAR(3)", "TEXT");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn narrowed_key_is_widened() {
-    restore_type("small", "id", "TINYINT", "INT");
+    restore_type("id", "TINYINT", "INT");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn lost_progress_is_rebuilt() {
-    let cluster = streaming("nometa");
+fn peer1324_lost_progress_is_rebuilt() {
+    let cluster = streaming(orders());
     cluster.job_command("pause");
     cluster.await_status("the sink has ended", |status| status["sink"]["peer"].is_null());
     cluster.on_target(&[&format!("DROP SCHEMA {}", cluster.schema.meta)]);
@@ -96,8 +92,8 @@ fn lost_progress_is_rebuilt() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn trigger_is_dropped() {
-    let cluster = streaming("triggered");
+fn peer1315_trigger_is_dropped() {
+    let cluster = streaming(orders());
     cluster.on_target(&["CREATE TRIGGER {}.twice BEFORE INSERT ON {}.t FOR EACH ROW SET NEW.v = 'x'"]);
     cluster.job_command("restart");
     PrintedFix::await_for(&cluster, "PEER1315").run(&cluster);
@@ -106,7 +102,7 @@ fn trigger_is_dropped() {
 #[test]
 #[ignore = "needs MySQL"]
 fn jobs_with_the_same_unreachable_target_are_shown_once() {
-    let mut cluster = TestCluster::builder("shared").tables(&["t"]).one_peer().build();
+    let mut cluster = orders().build();
     for name in ["first", "second"] {
         name.clone_into(&mut cluster.job.name);
         // Nobody listens on port 1.
