@@ -237,7 +237,7 @@ async fn wait_for_end(parts: &RunningNode) -> Result<End, CommandError> {
 async fn leave(parts: RunningNode, config: &Config, served: LoopGroup, leaving: Departure) {
     parts.stop_tasks(leaving).await;
     if let Err(error) = parts.me.membership().leave(leaving).await {
-        warn!(%error, "cannot notify the other peers that this peer is leaving");
+        warn!(error = %error.one_line(), "cannot notify the other peers that this peer is leaving");
     }
     if timeout(LISTENERS_TIMEOUT, served.stop()).await.is_err() {
         warn!("requests in progress were aborted");

@@ -87,7 +87,7 @@ async fn serve(arrived: IncomingStream, own: &PeerHandle) {
         StreamKind::Gossip => {}
         StreamKind::TableSync => {
             if let Err(error) = table_sync::serve(arrived, own.jobs()).await {
-                debug!(%peer, %error, "table exchange ended early");
+                debug!(%peer, error = %error.one_line(), "table exchange ended early");
             }
         }
         StreamKind::Subscribe => subscribe(arrived.stream, own).await,

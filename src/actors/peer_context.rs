@@ -295,13 +295,13 @@ impl PeerContext {
     /// Publishes a fact to the other peers. If gossip rejects it, the error is logged and the previous value remains.
     pub fn publish(&self, fact: &Fact) {
         if let Err(error) = self.args.membership.set(fact) {
-            warn!(%error, "cannot publish a gossip value");
+            warn!(error = %error.one_line(), "cannot publish a gossip value");
         }
     }
 
     pub fn withdraw_sink(&self, job: &JobName) {
         if let Err(error) = self.args.membership.clear_task(job, Task::Sink) {
-            warn!(%error, "cannot withdraw a gossip value");
+            warn!(error = %error.one_line(), "cannot withdraw a gossip value");
         }
     }
 }

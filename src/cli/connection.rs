@@ -105,7 +105,7 @@ async fn acceptor(socket: &OwnSocket) -> Option<u32> {
 
 async fn encrypt(address: &PeerAddress, host: &str, stream: TcpStream, trust: &Trust) -> Result<Box<dyn Duplex>, CommandError> {
     let proof = proof(trust)?;
-    let config = client_config(&proof).map_err(|error| CommandError::failed(error.diagnostic()))?;
+    let config = client_config(&proof).map_err(CommandError::failed)?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| no_peer(address, &error.to_string()))?;
     let shaken = timeout(CONNECT_MAX, TlsConnector::from(Arc::clone(&config)).connect(name, stream)).await;
     match shaken {
@@ -125,12 +125,13 @@ fn is_unverified(error: &(dyn std::error::Error + Send + Sync + 'static)) -> boo
 
 /// How a remote peer is verified: `--ca`, or else the cluster key if this machine has it, or else the public CAs.
 fn proof(trust: &Trust) -> Result<Proof, CommandError> {
-    let unusable = |error: crate::transport::key::KeyError| CommandError::failed(error.diagnostic());
     if let Some(ca) = &trust.ca {
         if let Some(pinned) = fingerprint(ca) {
             return Ok(Proof::Fingerprint(pinned));
         }
-        return certificates_in(Path::new(ca)).map(Proof::Authorities).map_err(unusable);
+        return certificates_in(Path::new(ca))
+            .map(Proof::Authorities)
+            .map_err(CommandError::failed);
     }
     let here = node::read_config(&NodeFlags::default()).ok().map(|config| config.key_file);
     // Trust only a key file that is owned by root or the caller. Another user could have planted a key in the working directory,

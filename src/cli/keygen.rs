@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use peer_replication::diagnostic::Diagnostic;
 
 use crate::commands::arguments::peer_name;
 use crate::commands::error::CommandError;
 use crate::telemetry::terminal;
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
 
 /// Make the key that lets peers trust each other
 #[derive(Clone, Debug, Args)]
@@ -41,18 +42,19 @@ impl Keygen {
     pub fn run(&self, is_json: bool) -> Result<(), CommandError> {
         let usual = PathBuf::from(format!("{}.key", self.peer.as_deref().unwrap_or("cluster")));
         let path = self.out.as_ref().unwrap_or(&usual);
-        let fault = |error: KeyError| CommandError::failed(error.diagnostic());
         if self.certificates {
-            terminal::print(&ClusterKey::load(path).map_err(fault)?.certificates());
+            terminal::print(&ClusterKey::load(path).map_err(CommandError::failed)?.certificates());
             return Ok(());
         }
         let key = if self.rotate {
-            let next = ClusterKey::load(path).and_then(|key| key.rotated()).map_err(fault)?;
-            next.replace(path).map_err(fault)?;
+            let next = ClusterKey::load(path)
+                .and_then(|key| key.rotated())
+                .map_err(CommandError::failed)?;
+            next.replace(path).map_err(CommandError::failed)?;
             next
         } else {
-            let key = self.new_key().map_err(fault)?;
-            key.save(path).map_err(fault)?;
+            let key = self.new_key().map_err(CommandError::failed)?;
+            key.save(path).map_err(CommandError::failed)?;
             key
         };
         let fingerprint = key.fingerprint();
@@ -81,7 +83,7 @@ impl Keygen {
         Ok(())
     }
 
-    fn new_key(&self) -> Result<ClusterKey, KeyError> {
+    fn new_key(&self) -> Result<ClusterKey, Diagnostic> {
         match &self.peer {
             Some(name) => ClusterKey::load(self.from.as_deref().unwrap_or(Path::new("cluster.key")))?.for_peer(name),
             None => ClusterKey::generate(),

@@ -16,7 +16,6 @@ use crate::config::suggestion::suggest_key;
 pub(crate) struct Codes {
     pub syntax: ErrorCode,
     pub unknown: ErrorCode,
-    pub kind: ErrorCode,
     pub value: ErrorCode,
     pub missing: ErrorCode,
 }
@@ -25,7 +24,6 @@ pub(crate) struct Codes {
 pub(crate) const CLUSTER: Codes = Codes {
     syntax: ErrorCode::ClusterFileSyntax,
     unknown: ErrorCode::ClusterFileUnknownKey,
-    kind: ErrorCode::ClusterFileWrongType,
     value: ErrorCode::ClusterFileInvalidValue,
     missing: ErrorCode::ClusterFileMissingKey,
 };
@@ -33,7 +31,6 @@ pub(crate) const CLUSTER: Codes = Codes {
 pub(crate) const JOB: Codes = Codes {
     syntax: ErrorCode::JobFileSyntax,
     unknown: ErrorCode::JobFileUnknownKey,
-    kind: ErrorCode::JobFileWrongType,
     value: ErrorCode::JobFileInvalidValue,
     missing: ErrorCode::JobFileMissingKey,
 };

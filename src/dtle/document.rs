@@ -109,7 +109,7 @@ impl<'a> Fields<'a> {
                 .collect(),
             _ => {
                 conversion.fault(
-                    ErrorCode::JobFileWrongType,
+                    ErrorCode::JobFileInvalidValue,
                     node.line,
                     "value",
                     "not a block or object",
@@ -270,7 +270,7 @@ fn is_same(one: &DocumentNode, other: &DocumentNode) -> bool {
 
 fn wrong_type(node: &DocumentNode, key: &str, form: &str, conversion: &mut Conversion) {
     conversion.fault(
-        ErrorCode::JobFileWrongType,
+        ErrorCode::JobFileInvalidValue,
         node.line,
         key,
         "a value of the wrong type",

@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer_cluster::job_table::TaskBrief;
 use peer_cluster::membership::member::TaskCounts;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Generation, JobName, NodeId};
 use peer_replication::job::Task;
 use peer_replication::secret::SecretInventory;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::gossip::error::GossipError;
 
 /// Maximum size of one value. In tests, a 64 KiB value blocked gossip permanently. This limit is an eighth of that size, which
 /// leaves room in the packet for the gossip digest.
@@ -244,9 +243,15 @@ fn task_of(key: &str) -> Option<(JobName, Task)> {
 }
 
 /// Rejects a key with invalid characters, or a value that is too long for gossip.
-pub fn check(key: &str, value: &str) -> Result<(), GossipError> {
+pub fn check(key: &str, value: &str) -> Result<(), Diagnostic> {
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(GossipError::BadKey { key: key.to_owned() });
+        return Err(Diagnostic::new(
+            ErrorCode::GossipStateRejected,
+            format!("gossip key `{key}`"),
+            "characters other than printable ASCII",
+            "printable ASCII",
+            "rename the key",
+        ));
     }
     let expected = if key.starts_with(TASK) {
         TASK_BYTES_MAX
@@ -254,25 +259,38 @@ pub fn check(key: &str, value: &str) -> Result<(), GossipError> {
         VALUE_BYTES_MAX
     };
     if value.len() > expected {
-        return Err(GossipError::ValueTooLong {
-            key: key.to_owned(),
-            found: value.len(),
+        return Err(too_long(
+            &format!("`{key}` of this peer"),
+            value.len(),
             expected,
-        });
+            "shorten the value in cluster.toml",
+        ));
     }
     Ok(())
 }
 
 /// Rejects a set of facts whose total size exceeds `TOTAL_BYTES_MAX`.
-pub fn check_total(own: &BTreeMap<String, String>) -> Result<(), GossipError> {
+pub fn check_total(own: &BTreeMap<String, String>) -> Result<(), Diagnostic> {
     let found: usize = own.iter().map(|(key, value)| key.len() + value.len()).sum();
     if found > TOTAL_BYTES_MAX {
-        return Err(GossipError::TotalTooLong {
+        return Err(too_long(
+            "the state that this peer publishes",
             found,
-            expected: TOTAL_BYTES_MAX,
-        });
+            TOTAL_BYTES_MAX,
+            "reduce `meta` and `capacity` in cluster.toml",
+        ));
     }
     Ok(())
+}
+
+fn too_long(object: &str, bytes: usize, bytes_max: usize, fix: &str) -> Diagnostic {
+    Diagnostic::new(
+        ErrorCode::GossipStateRejected,
+        object,
+        format!("{bytes} bytes"),
+        format!("at most {bytes_max} bytes"),
+        fix,
+    )
 }
 
 /// Decodes a peer's keys. Returns `None` until its profile has fully arrived. Unknown keys are skipped, and an unparsable value

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::Generation;
 use tokio::sync::Notify;
 
-use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, Fact, Profile};
 
 /// This peer's gossip settings and seeds. The id and address come from the endpoint, because a peer publishes only under the id
@@ -36,7 +36,7 @@ pub(super) struct LocalFacts {
 }
 
 impl LocalFacts {
-    pub(super) fn set(&self, fact: &Fact) -> Result<(), GossipError> {
+    pub(super) fn set(&self, fact: &Fact) -> Result<(), Diagnostic> {
         let (key, value) = fact.encode();
         self.edit(|pairs| {
             pairs.insert(key, value);
@@ -44,7 +44,7 @@ impl LocalFacts {
     }
 
     /// Applies `change` to the facts, unless the result would exceed the gossip limits.
-    pub(super) fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), GossipError> {
+    pub(super) fn edit(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<(), Diagnostic> {
         let mut pairs = self.pairs.lock();
         let mut edited = pairs.clone();
         change(&mut edited);

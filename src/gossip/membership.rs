@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use peer_cluster::membership::member::Member;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{Generation, JobName, NodeId};
 use peer_replication::job::Task;
 use tokio::sync::watch;
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, Departure, FORGOTTEN_MAX, Fact, ForgetRequest, ForgottenPeers};
 use crate::gossip::lateness::{self, LateTicks};
 use crate::gossip::local_member::{LocalFacts, MembershipConfig};
@@ -64,7 +64,7 @@ struct Shared {
 
 impl Membership {
     /// Starts gossip over `endpoint`. Fails if this peer's facts exceed the gossip limits. Must be called within a tokio runtime.
-    pub fn start(config: MembershipConfig, endpoint: Endpoint) -> Result<Self, GossipError> {
+    pub fn start(config: MembershipConfig, endpoint: Endpoint) -> Result<Self, Diagnostic> {
         let own = Arc::new(LocalFacts::default());
         own.edit(|pairs| {
             pairs.extend(config.profile.encode());
@@ -180,14 +180,14 @@ impl Membership {
 
     /// Publishes a fact, replacing the previous value of its key. If the fact exceeds the gossip limits, returns an error and
     /// keeps the previous value.
-    pub fn set(&self, fact: &Fact) -> Result<(), GossipError> {
+    pub fn set(&self, fact: &Fact) -> Result<(), Diagnostic> {
         self.shared.own.set(fact)
     }
 
     /// Removes departed peers from the member list, and spreads the removal to all other peers by gossip. Each removal covers the
     /// given generation and earlier ones. `now_ms` is the wall clock in milliseconds since 1970. Fails if the list exceeds the
     /// gossip limits.
-    pub fn forget(&self, gone: impl Iterator<Item = (NodeId, Generation)>, now_ms: u64) -> Result<(), GossipError> {
+    pub fn forget(&self, gone: impl Iterator<Item = (NodeId, Generation)>, now_ms: u64) -> Result<(), Diagnostic> {
         let gone: ForgottenPeers = gone.map(|(id, start)| (id, ForgetRequest(start, now_ms))).collect();
         let own = self.shared.own.pairs();
         let mut forgotten = keys::decode(&own).map(|own| own.forgotten).unwrap_or_default();
@@ -201,7 +201,7 @@ impl Membership {
         self.set(&Fact::Forgotten(forgotten))
     }
 
-    pub fn clear_task(&self, job: &JobName, kind: Task) -> Result<(), GossipError> {
+    pub fn clear_task(&self, job: &JobName, kind: Task) -> Result<(), Diagnostic> {
         self.shared.own.edit(|pairs| {
             pairs.remove(&keys::task_key(job, kind));
         })
@@ -209,7 +209,7 @@ impl Membership {
 
     /// Announces that this peer is leaving, and waits a second for that to spread. Gossip continues until
     /// [`Membership::shutdown`].
-    pub async fn leave(&self, leaving: Departure) -> Result<(), GossipError> {
+    pub async fn leave(&self, leaving: Departure) -> Result<(), Diagnostic> {
         self.set(&Fact::Leaving(leaving))?;
         // The announcement is not acknowledged. A peer that misses it detects the departure by timeout, after three seconds.
         sleep(LEAVE_TIMEOUT).await;
@@ -247,7 +247,7 @@ mod tests {
         let refused = own.edit(|pairs| {
             pairs.extend([Fact::TableRoot("x".repeat(keys::VALUE_BYTES_MAX + 1)).encode()]);
         });
-        assert!(matches!(refused, Err(GossipError::ValueTooLong { .. })), "{refused:?}");
+        assert!(matches!(&refused, Err(fault) if fault.code == "PEER1651"), "{refused:?}");
         assert_eq!(own.pairs(), before);
     }
 }

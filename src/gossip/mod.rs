@@ -1,7 +1,6 @@
 //! Membership and the exchange of the job table.
 
 pub(crate) mod attributes;
-pub(crate) mod error;
 pub mod keys;
 pub(crate) mod lateness;
 pub(super) mod local_member;
@@ -14,7 +13,6 @@ pub mod table_sync;
 pub(crate) mod view;
 
 pub use crate::gossip::local_member::MembershipConfig;
-pub use error::GossipError;
 pub use keys::{Departure, Fact, TaskFact};
 pub use membership::Membership;
 pub use view::PeerFacts;

@@ -96,7 +96,7 @@ async fn initial_sync(
                     compared.insert(peer.id.clone());
                     continue;
                 }
-                Ok(Err(error)) => tracing::debug!(peer = %peer.id, %error, "job table synchronization failed"),
+                Ok(Err(error)) => tracing::debug!(peer = %peer.id, error = %error.one_line(), "job table synchronization failed"),
                 Err(_) => tracing::debug!(peer = %peer.id, "job table synchronization timed out"),
             }
         }
@@ -131,7 +131,7 @@ pub async fn run(
         }
         let root = table.root_hash();
         if let Err(error) = membership.set(&Fact::TableRoot(root.clone())) {
-            tracing::warn!(%error, "cannot publish the job table hash");
+            tracing::warn!(error = %error.one_line(), "cannot publish the job table hash");
         }
         let peers = Arc::clone(&facts.borrow());
         if *first_sync.borrow() == FirstSync::Missed && is_published_by_other_peer(&peers, &root) {
@@ -157,7 +157,7 @@ pub async fn run(
                     tracing::warn!(%peer, error = %fault,
                         "job table synchronization failed: job changes do not propagate between these peers");
                 }
-                Err(error) => tracing::debug!(%peer, %error, "job table synchronization failed"),
+                Err(error) => tracing::debug!(%peer, error = %error.one_line(), "job table synchronization failed"),
             }
         }
     }

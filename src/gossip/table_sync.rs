@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use tokio::time::timeout;
 
-use crate::gossip::error::GossipError;
 use crate::transport::accept::IncomingStream;
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Destination;
@@ -81,17 +81,17 @@ pub struct SyncStats {
 
 /// Sends records to all of `peers`, up to `FAN_OUT_MAX` at a time. Returns the peers that failed, with their errors; a later
 /// comparison repairs those tables.
-pub async fn push(endpoint: &Endpoint, peers: &[Destination], records: &[Vec<u8>]) -> Vec<(Destination, GossipError)> {
+pub async fn push(endpoint: &Endpoint, peers: &[Destination], records: &[Vec<u8>]) -> Vec<(Destination, Diagnostic)> {
     let pushes: Vec<_> = peers.iter().map(|to| push_or_log(endpoint, to.clone(), records)).collect();
     let failed = stream::iter(pushes).buffer_unordered(FAN_OUT_MAX);
     failed.filter_map(|failed| async { failed }).collect().await
 }
 
-async fn push_or_log(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Option<(Destination, GossipError)> {
+async fn push_or_log(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Option<(Destination, Diagnostic)> {
     push_one(endpoint, to.clone(), records).await.err().map(|error| (to, error))
 }
 
-async fn push_one(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Result<(), GossipError> {
+async fn push_one(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> Result<(), Diagnostic> {
     let mut stream = endpoint.open(to, StreamKind::TableSync).await?;
     send_records(&mut stream, records).await?;
     send(&mut stream, &TableSync::Done).await?;
@@ -102,7 +102,7 @@ async fn push_one(endpoint: &Endpoint, to: Destination, records: &[Vec<u8>]) -> 
 }
 
 /// Compares tables with another peer, and repairs both.
-pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
+pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJobTable) -> Result<SyncStats, Diagnostic> {
     let mut stream = endpoint.open(to, StreamKind::TableSync).await?;
     let root = TableSync::Root { hash: table.root_hash() };
     send(&mut stream, &root).await?;
@@ -125,7 +125,7 @@ pub async fn compare(endpoint: &Endpoint, to: Destination, table: &dyn SharedJob
 }
 
 /// Serves a `TableSync` stream that another peer opened for a comparison or a push.
-pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
+pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Result<SyncStats, Diagnostic> {
     let IncomingStream { peer, mut stream, .. } = incoming;
     let mut synced = SyncStats::default();
     match receive(&mut stream).await? {
@@ -144,7 +144,7 @@ pub async fn serve(incoming: IncomingStream, table: &dyn SharedJobTable) -> Resu
     Ok(synced)
 }
 
-async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Result<SyncStats, GossipError> {
+async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Result<SyncStats, Diagnostic> {
     let records = table.hashes();
     check_length(records.len())?;
     let part = |records| TableSync::HashesPart { records };
@@ -170,7 +170,7 @@ async fn send_list<T>(
     mut list: Vec<T>,
     part: impl Fn(Vec<T>) -> TableSync,
     last: impl Fn(Vec<T>) -> TableSync,
-) -> Result<(), GossipError> {
+) -> Result<(), Diagnostic> {
     while list.len() > NAMES_PER_MESSAGE {
         let rest = list.split_off(NAMES_PER_MESSAGE);
         send(stream, &part(list)).await?;
@@ -180,7 +180,7 @@ async fn send_list<T>(
 }
 
 /// Receives the other peer's job names and hashes. Returns `None` if both tables are equal.
-async fn receive_hashes(stream: &mut Stream) -> Result<Option<Vec<(JobName, String)>>, GossipError> {
+async fn receive_hashes(stream: &mut Stream) -> Result<Option<Vec<(JobName, String)>>, Diagnostic> {
     let mut all = Vec::new();
     loop {
         let (records, is_last) = match receive(stream).await? {
@@ -197,7 +197,7 @@ async fn receive_hashes(stream: &mut Stream) -> Result<Option<Vec<(JobName, Stri
     }
 }
 
-async fn receive_wanted(stream: &mut Stream) -> Result<Vec<JobName>, GossipError> {
+async fn receive_wanted(stream: &mut Stream) -> Result<Vec<JobName>, Diagnostic> {
     let mut all = Vec::new();
     loop {
         let (names, is_last) = match receive(stream).await? {
@@ -214,7 +214,7 @@ async fn receive_wanted(stream: &mut Stream) -> Result<Vec<JobName>, GossipError
 }
 
 /// Sends the records with these names in batches, and returns the number sent.
-async fn send_named(stream: &mut Stream, table: &dyn SharedJobTable, names: &[JobName]) -> Result<usize, GossipError> {
+async fn send_named(stream: &mut Stream, table: &dyn SharedJobTable, names: &[JobName]) -> Result<usize, Diagnostic> {
     let mut sent = 0;
     for names in names.chunks(RECORDS_PER_BATCH) {
         sent += send_records(stream, &table.records(names)).await?;
@@ -232,7 +232,7 @@ pub(super) fn report(peer: &NodeId, synced: &SyncStats) {
 }
 
 /// Sends records in messages of bounded size, and returns the number sent.
-async fn send_records(stream: &mut Stream, records: &[Vec<u8>]) -> Result<usize, GossipError> {
+async fn send_records(stream: &mut Stream, records: &[Vec<u8>]) -> Result<usize, Diagnostic> {
     let mut sent = 0;
     let mut batch: Vec<Vec<u8>> = Vec::new();
     let mut batch_bytes = 0;
@@ -256,7 +256,7 @@ async fn send_records(stream: &mut Stream, records: &[Vec<u8>]) -> Result<usize,
     Ok(sent)
 }
 
-async fn merge_until_done(stream: &mut Stream, table: &dyn SharedJobTable, synced: &mut SyncStats) -> Result<(), GossipError> {
+async fn merge_until_done(stream: &mut Stream, table: &dyn SharedJobTable, synced: &mut SyncStats) -> Result<(), Diagnostic> {
     while let Some(records) = receive_batch(stream).await? {
         merge_batch(table, records, synced).await?;
     }
@@ -264,7 +264,7 @@ async fn merge_until_done(stream: &mut Stream, table: &dyn SharedJobTable, synce
 }
 
 /// Receives the next batch of records, skipping keepalives. Returns `None` after the last batch.
-async fn receive_batch(stream: &mut Stream) -> Result<Option<Vec<Vec<u8>>>, GossipError> {
+async fn receive_batch(stream: &mut Stream) -> Result<Option<Vec<Vec<u8>>>, Diagnostic> {
     loop {
         match receive(stream).await? {
             TableSync::Records { records } if records.is_empty() => {}
@@ -275,7 +275,7 @@ async fn receive_batch(stream: &mut Stream) -> Result<Option<Vec<Vec<u8>>>, Goss
     }
 }
 
-async fn merge_batch(table: &dyn SharedJobTable, records: Vec<Vec<u8>>, synced: &mut SyncStats) -> Result<(), GossipError> {
+async fn merge_batch(table: &dyn SharedJobTable, records: Vec<Vec<u8>>, synced: &mut SyncStats) -> Result<(), Diagnostic> {
     synced.received += records.len();
     check_length(synced.received)?;
     let (short, long): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| record.len() <= RECORD_BYTES_MAX);
@@ -298,7 +298,7 @@ struct Difference {
     give: Vec<JobName>,
 }
 
-fn difference(mine: &[(JobName, String)], theirs: &[(JobName, String)]) -> Result<Difference, GossipError> {
+fn difference(mine: &[(JobName, String)], theirs: &[(JobName, String)]) -> Result<Difference, Diagnostic> {
     check_length(mine.len())?;
     check_length(theirs.len())?;
     let names_missing = |from: &[(JobName, String)], other: &[(JobName, String)]| {
@@ -312,34 +312,46 @@ fn difference(mine: &[(JobName, String)], theirs: &[(JobName, String)]) -> Resul
     })
 }
 
-fn check_length(found: usize) -> Result<(), GossipError> {
+fn check_length(found: usize) -> Result<(), Diagnostic> {
     if found > RECORDS_MAX {
-        return Err(GossipError::TableTooLong {
-            found,
-            expected: RECORDS_MAX,
-        });
+        return Err(Diagnostic::new(
+            ErrorCode::JobTableTooLarge,
+            "exchange of the job table",
+            format!("{found} jobs, including purged jobs"),
+            format!("at most {RECORDS_MAX}"),
+            "use fewer job names in one cluster",
+        ));
     }
     Ok(())
 }
 
-fn unexpected(found: &TableSync, expected: &'static str) -> GossipError {
-    GossipError::Protocol {
-        found: found.into(),
-        expected,
-    }
+fn unexpected(found: &TableSync, expected: &'static str) -> Diagnostic {
+    incomplete(found.into(), expected)
 }
 
-async fn send(stream: &mut Stream, message: &TableSync) -> Result<(), GossipError> {
+async fn send(stream: &mut Stream, message: &TableSync) -> Result<(), Diagnostic> {
     timeout(STEP_TIMEOUT, stream.send(message)).await.map_err(|_| timed_out())??;
     Ok(())
 }
 
-async fn receive(stream: &mut Stream) -> Result<TableSync, GossipError> {
+async fn receive(stream: &mut Stream) -> Result<TableSync, Diagnostic> {
     Ok(timeout(STEP_TIMEOUT, stream.recv()).await.map_err(|_| timed_out())??)
 }
 
-fn timed_out() -> GossipError {
-    GossipError::Silent { after: STEP_TIMEOUT }
+fn timed_out() -> Diagnostic {
+    incomplete("no answer", &format!("one within {STEP_TIMEOUT:?}"))
+}
+
+/// The records that were already merged are kept, and the next exchange transfers the rest.
+fn incomplete(found: &str, expected: &str) -> Diagnostic {
+    let fix = Action::nothing("The exchange is retried within seconds.");
+    Diagnostic::new(
+        ErrorCode::TableExchangeIncomplete,
+        "exchange of the job table",
+        found,
+        expected,
+        fix,
+    )
 }
 
 #[cfg(test)]
@@ -367,7 +379,7 @@ mod tests {
 
     #[test]
     fn table_over_the_limit_is_refused() {
-        assert!(matches!(check_length(RECORDS_MAX + 1), Err(GossipError::TableTooLong { .. })));
+        assert!(check_length(RECORDS_MAX + 1).is_err_and(|fault| fault.code == "PEER1655"));
         assert!(check_length(RECORDS_MAX).is_ok());
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_cluster::alert::PeerHealth;
+use peer_replication::diagnostic::Diagnostic;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,7 @@ use tracing::{info, warn};
 
 use crate::config::cluster::Config;
 use crate::transport::https::HttpsCertificate;
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
 
 /// Interval at which the certificate files are reloaded. Certificates are renewed weeks before they expire, so this need not be
 /// short.
@@ -20,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Loads the configured certificate files. If there are none, issues a certificate from the cluster's CA for this peer's host
 /// names and addresses.
-pub(super) fn load(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertificate>, KeyError> {
+pub(super) fn load(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertificate>, Diagnostic> {
     if let Some((certificate, private_key)) = &config.access.certificate {
         return HttpsCertificate::from_files(certificate, private_key);
     }
@@ -43,7 +44,7 @@ pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sen
             Ok(true) => info!("now serving the renewed certificate"),
             Ok(false) => {}
             Err(error) => {
-                warn!(error = %error.diagnostic(), "cannot reload the certificate; still serving the previous certificate")
+                warn!(%error, "cannot reload the certificate; still serving the previous certificate")
             }
         }
         report_end();

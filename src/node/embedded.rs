@@ -62,7 +62,7 @@ impl EmbeddedPeer {
             parse_cluster(text, Some(folder.path()), &Overrides::default(), "peer-copy").map_err(CommandError::failed)?;
         config.is_embedded = true;
         let key = ClusterKey::generate().and_then(|key| key.save(&config.key_file));
-        key.map_err(|error| CommandError::failed(error.diagnostic()))?;
+        key.map_err(CommandError::failed)?;
         let connector = connector.with_secrets(config.secrets.clone().with_passwords(passwords));
         let parts = RunningNode::start(&config, connector, &Mode::Start, None, &ports()).await?;
         parts.supervisor.enter(PeerStage::Serving).await;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_replication::diagnostic::Diagnostic;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
@@ -15,7 +16,8 @@ use tracing::{error, info};
 use crate::actors::peer_context::PeerContext;
 use crate::gossip::keys::Fact;
 use crate::transport::https::HttpsCertificate;
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
+use crate::transport::key_faults;
 
 /// Interval at which the key file is polled. A change takes effect only after two reads return the same content, because the
 /// first read may see a partially copied file.
@@ -62,7 +64,7 @@ pub(super) async fn watch(
             }
             Ok(None) => {}
             Err(error) => {
-                error!(error = %error.diagnostic(), "cannot load the changed key file; this peer continues with its current key")
+                error!(%error, "cannot load the changed key file; this peer continues with its current key")
             }
         }
         judged = now;
@@ -81,17 +83,13 @@ fn activate(
     key: &ClusterKey,
     me: &PeerContext,
     certificate: &HttpsCertificate,
-) -> Result<Option<ClusterKey>, KeyError> {
+) -> Result<Option<ClusterKey>, Diagnostic> {
     let next = ClusterKey::parse(text, path)?;
     if next.is_same_file(key) {
         return Ok(None);
     }
     if next.cluster_id() != *me.cluster_id() {
-        return Err(KeyError::OtherCluster {
-            path: path.to_owned(),
-            found: next.cluster_id(),
-            own: me.cluster_id().clone(),
-        });
+        return Err(key_faults::other_cluster(path, &next.cluster_id(), me.cluster_id()));
     }
     next.check_owner(me.name())?;
     me.endpoint().reload_key(&next)?;

@@ -57,7 +57,8 @@ use crate::telemetry::terminal;
 use crate::transport::config::EndpointConfig;
 use crate::transport::endpoint::{Endpoint, IncomingStreams};
 use crate::transport::https::HttpsCertificate;
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
+use crate::transport::key_faults;
 
 /// How long the background loops may take to stop.
 const LOOPS_TIMEOUT: Duration = Duration::from_secs(8);
@@ -122,11 +123,11 @@ fn overrides_of(flags: &NodeFlags, mode: &Mode) -> Overrides {
 fn read_key(config: &Config, mode: &Mode) -> Result<ClusterKey, CommandError> {
     let path: &Path = &config.key_file;
     if path.exists() {
-        return ClusterKey::load(path).map_err(|error| refuse(error.diagnostic()));
+        return ClusterKey::load(path).map_err(refuse);
     }
     if *mode == Mode::Start && config.is_key_file_default {
         let made = ClusterKey::generate().and_then(|key| key.save(path).map(|()| key));
-        let key = made.map_err(|error| refuse(error.diagnostic()))?;
+        let key = made.map_err(refuse)?;
         terminal::eprint_line(&format!(
             "created a new cluster key: {} (copy it to every peer that will join)",
             path.display()
@@ -284,7 +285,7 @@ impl RunningNode {
         if is_loopback {
             return Ok(ListenSocket::Tcp(listener));
         }
-        let tls = self.certificate.server_config().map_err(|error| refuse(error.diagnostic()))?;
+        let tls = self.certificate.server_config().map_err(refuse)?;
         Ok(ListenSocket::Tls(listener, tls))
     }
 
@@ -307,7 +308,7 @@ impl RunningNode {
             ))
         })?;
         let key = read_key(config, mode)?;
-        key.check_owner(&config.name).map_err(|error| refuse(error.diagnostic()))?;
+        key.check_owner(&config.name).map_err(refuse)?;
         let new_id = NodeId(ports.random_hex(16));
         let store = Store::open(&config.data_dir, || new_id)
             .and_then(|store| store.started_at(ports.clock.wall_ms() / 1000))
@@ -323,7 +324,7 @@ impl RunningNode {
         if own != cluster_id {
             let path = config.key_file.clone();
             let found = cluster_id;
-            return Err(refuse(KeyError::OtherCluster { path, found, own }.diagnostic()));
+            return Err(refuse(key_faults::other_cluster(&path, &found, &own)));
         }
         let endpoint_config = EndpointConfig {
             advertise: config
@@ -337,7 +338,7 @@ impl RunningNode {
                 .map_err(|error| refuse(error.diagnostic()))?,
             ..EndpointConfig::new(config.listen_peer, node.clone(), key.clone(), config.cluster_name.clone())
         };
-        let certificate = certificate::load(config, &key).map_err(|error| refuse(error.diagnostic()))?;
+        let certificate = certificate::load(config, &key).map_err(refuse)?;
         let (endpoint, incoming) = Endpoint::bind(endpoint_config).map_err(|error| refuse(error.diagnostic()))?;
         let own = endpoint.advertise_addr().to_string();
         let expects_others = seeds.iter().any(|seed| *seed != own);
@@ -553,7 +554,7 @@ fn start_gossip(
         cluster_name: config.cluster_name.clone(),
         interval: GOSSIP_INTERVAL,
     };
-    Membership::start(gossip, endpoint).map_err(|error| refuse(error.diagnostic()))
+    Membership::start(gossip, endpoint).map_err(refuse)
 }
 
 #[cfg(test)]

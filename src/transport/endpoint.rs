@@ -13,6 +13,7 @@ use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use peer_cluster::membership::LinkPath;
 use peer_flow::login::SERVER_NAME;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::NodeId;
 use peer_replication::link::Congestion;
 use quinn::{Connection, VarInt};
@@ -25,7 +26,7 @@ use crate::transport::accept::{Acceptor, AcceptorHandle, IncomingStream, WAITING
 use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
 use crate::transport::hello::{LocalIdentity, greet};
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
 use crate::transport::links::{Destination, Links};
 use crate::transport::message::{Request, Response, StreamKind};
 use crate::transport::quic;
@@ -291,7 +292,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// The key cannot be used. Nothing is changed.
-    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), KeyError> {
+    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), Diagnostic> {
         let Shared { congestion, windows, .. } = &*self.shared;
         let (client, server) = quic::configs(key, self.node_id(), *congestion, *windows)?;
         self.shared.endpoint.set_server_config(Some(server));

@@ -11,8 +11,6 @@ use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::wire::WireError;
 use thiserror::Error;
 
-use crate::transport::key::KeyError;
-
 /// QUIC application code with which the connection of a revoked peer is closed.
 pub(super) const CLOSED_AS_REVOKED: quinn::VarInt = quinn::VarInt::from_u32(1);
 /// The same for a revocation that another member may still lift. The peer is refused, but does not exit.
@@ -30,7 +28,7 @@ const CRYPTO_ERRORS: u64 = 0x100;
 pub enum TransportError {
     /// The key file cannot be used. Nothing was started.
     #[error(transparent)]
-    Key(#[from] KeyError),
+    Key(Box<Diagnostic>),
     /// The endpoint could not be created. Nothing was started.
     #[error("cannot listen on {addr}: {reason}")]
     Bind { addr: SocketAddr, reason: String },
@@ -66,6 +64,12 @@ pub enum TransportError {
     /// This endpoint is shut down.
     #[error("this peer is leaving")]
     ShutDown,
+}
+
+impl From<TransportError> for Diagnostic {
+    fn from(error: TransportError) -> Self {
+        error.diagnostic()
+    }
 }
 
 impl TransportError {
@@ -126,7 +130,7 @@ impl TransportError {
     pub fn diagnostic(&self) -> Diagnostic {
         let peer = |addr: &SocketAddr| format!("peer {addr}");
         match self {
-            Self::Key(error) => error.diagnostic(),
+            Self::Key(fault) => Diagnostic::clone(fault),
             Self::Bind { addr, reason } => Diagnostic::new(
                 ErrorCode::PeerPortUnavailable,
                 format!("listen.peer {addr}"),
@@ -151,7 +155,7 @@ impl TransportError {
                 "run the same build of peer on that host",
             ),
             Self::TimedOut { addr, after } => Diagnostic::new(
-                ErrorCode::PeerTimedOut,
+                ErrorCode::PeerConnectionLost,
                 peer(addr),
                 format!("no answer within {} ms", after.as_millis()),
                 "an answer",

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
+use peer_replication::diagnostic::Diagnostic;
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -16,7 +17,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
+use crate::transport::key_faults;
 
 /// ALPN protocol of the listeners.
 const PROTOCOL: &[u8] = b"http/1.1";
@@ -40,8 +42,8 @@ impl HttpsCertificate {
     /// Issues a certificate from the cluster's CA for these names and addresses.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if a name is not valid in a certificate.
-    pub fn from_cluster(key: &ClusterKey, names: Vec<String>) -> Result<Arc<Self>, KeyError> {
+    /// A name is not valid in a certificate.
+    pub fn from_cluster(key: &ClusterKey, names: Vec<String>) -> Result<Arc<Self>, Diagnostic> {
         let shown = RwLock::new(signed(key, &names)?);
         let issuer = Issuer::Cluster(names);
         Ok(Arc::new(Self { issuer, shown }))
@@ -50,8 +52,8 @@ impl HttpsCertificate {
     /// Reads the certificate and its private key from files.
     ///
     /// # Errors
-    /// [`KeyError`] names the file and what is wrong with it.
-    pub fn from_files(certificate: &Path, private_key: &Path) -> Result<Arc<Self>, KeyError> {
+    /// The error names the file and what is wrong with it.
+    pub fn from_files(certificate: &Path, private_key: &Path) -> Result<Arc<Self>, Diagnostic> {
         let shown = RwLock::new(read(certificate, private_key)?);
         let issuer = Issuer::Files(certificate.to_owned(), private_key.to_owned());
         Ok(Arc::new(Self { issuer, shown }))
@@ -61,7 +63,7 @@ impl HttpsCertificate {
     ///
     /// # Errors
     /// As [`HttpsCertificate::from_cluster`]. The old certificate stays in use.
-    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), KeyError> {
+    pub fn reload_key(&self, key: &ClusterKey) -> Result<(), Diagnostic> {
         if let Issuer::Cluster(names) = &self.issuer {
             self.set_current(signed(key, names)?);
         }
@@ -72,7 +74,7 @@ impl HttpsCertificate {
     ///
     /// # Errors
     /// As [`HttpsCertificate::from_files`]. The old certificate stays in use.
-    pub fn reload(&self) -> Result<bool, KeyError> {
+    pub fn reload(&self) -> Result<bool, Diagnostic> {
         let Issuer::Files(certificate, private_key) = &self.issuer else {
             return Ok(false);
         };
@@ -94,8 +96,8 @@ impl HttpsCertificate {
     /// Returns the TLS configuration for a listener that presents this certificate.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if the TLS library does not support the configuration.
-    pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, KeyError> {
+    /// The TLS library does not support the configuration.
+    pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, Diagnostic> {
         let config =
             ServerConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
         let config = config.map_err(|error| issue_error(&error))?;
@@ -121,11 +123,11 @@ impl ResolvesServerCert for HttpsCertificate {
     }
 }
 
-fn issue_error(error: &dyn std::fmt::Display) -> KeyError {
-    KeyError::cannot_create("HTTPS certificate", error)
+fn issue_error(error: &dyn std::fmt::Display) -> Diagnostic {
+    key_faults::cannot_create("HTTPS certificate", error)
 }
 
-fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyError> {
+fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, Diagnostic> {
     let mut all = vec![SERVER_NAME.to_owned()];
     all.extend(names.iter().cloned());
     let leaf = key.https_leaf(all)?;
@@ -135,12 +137,12 @@ fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyEr
     certified.map(Arc::new).map_err(|error| issue_error(&error))
 }
 
-fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, KeyError> {
+fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, Diagnostic> {
     let chain = certificates_in(certificate)?;
-    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| KeyError::unusable(private_key, error))?;
+    let key = PrivateKeyDer::from_pem_file(private_key).map_err(|error| key_faults::unusable(private_key, error))?;
     let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
     certified.map(Arc::new).map_err(|error| {
-        KeyError::unusable(
+        key_faults::unusable(
             private_key,
             format!("the private key does not match the certificate: {error}"),
         )
@@ -150,9 +152,9 @@ fn read(certificate: &Path, private_key: &Path) -> Result<Arc<CertifiedKey>, Key
 /// Returns the certificates in a PEM file, which may also contain a private key.
 ///
 /// # Errors
-/// [`KeyError`] if the file is unreadable or contains no certificate.
-pub fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, KeyError> {
-    let unusable = |reason: String| KeyError::unusable(path, reason);
+/// The file is unreadable or contains no certificate.
+pub fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, Diagnostic> {
+    let unusable = |reason: String| key_faults::unusable(path, reason);
     let certificates = CertificateDer::pem_file_iter(path).map_err(|error| unusable(error.to_string()))?;
     let certificates: Vec<_> = certificates
         .collect::<Result<_, _>>()
@@ -176,8 +178,8 @@ pub enum Proof {
 /// Returns the TLS configuration for a client that trusts `proof`.
 ///
 /// # Errors
-/// [`KeyError::Make`] if a CA cannot be used.
-pub fn client_config(proof: &Proof) -> Result<Arc<ClientConfig>, KeyError> {
+/// A CA cannot be used.
+pub fn client_config(proof: &Proof) -> Result<Arc<ClientConfig>, Diagnostic> {
     let provider = Arc::new(ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| issue_error(&error))?;

@@ -10,12 +10,13 @@
 
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs};
 
+use crate::transport::key_faults;
 use data_encoding::BASE64;
-use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{ClusterId, NodeId};
 use peer_schema::stable_hash::hex256;
 use rcgen::{
@@ -24,7 +25,6 @@ use rcgen::{
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha2::{Digest, Sha256};
-use thiserror::Error;
 use tracing::warn;
 
 /// Mode of the key file: only its owner reads it.
@@ -47,147 +47,6 @@ const PEER_KEY_PREFIX: &str = "peer key ";
 
 /// Longest label of a DNS name (RFC 1035 section 2.3.4).
 const NAME_BYTES_MAX: usize = 63;
-
-/// Why a key file cannot be used. Nothing was changed.
-#[derive(Debug, Error)]
-pub enum KeyError {
-    #[error("key file `{path}` does not exist")]
-    Missing { path: PathBuf },
-    /// The file is there but cannot be read or written.
-    #[error("key file `{path}` cannot be used: {reason}")]
-    Unusable { path: PathBuf, reason: String },
-    /// Not a PEM file, or one without a CA certificate.
-    #[error("key file `{path}` contains no CA certificate: {reason}")]
-    NoCertificate {
-        path: PathBuf,
-        /// Description of what the file contains instead.
-        reason: String,
-    },
-    /// The file has no private key, or the key does not match the certificate.
-    #[error("key file `{path}` contains no private key for its first CA certificate")]
-    NoPrivateKey { path: PathBuf },
-    /// The line that preserves the cluster ID across rotations is damaged.
-    #[error("key file `{path}` contains the cluster id `{found}`, expected 64 hexadecimal digits")]
-    BadClusterId { path: PathBuf, found: String },
-    /// The key belongs to a different cluster than this peer's jobs. A running peer keeps its current key.
-    #[error("key file `{path}` belongs to cluster {found}, but this peer belongs to cluster {own}")]
-    OtherCluster {
-        path: PathBuf,
-        found: ClusterId,
-        own: ClusterId,
-    },
-    /// A peer key was given where another key is needed.
-    #[error("the key file is the peer key of `{name}`, expected {expected}")]
-    PeerKey {
-        /// The peer that the key was issued for.
-        name: String,
-        expected: String,
-    },
-    /// The file already exists. It is never overwritten, because it may be the only copy of the old key.
-    #[error("key file `{path}` already exists")]
-    Exists { path: PathBuf },
-    /// A key or certificate could not be generated.
-    #[error("cannot generate the {what}: {reason}")]
-    Make { what: &'static str, reason: String },
-}
-
-impl KeyError {
-    pub(crate) fn unusable(path: &Path, reason: impl ToString) -> Self {
-        Self::Unusable {
-            path: path.to_owned(),
-            reason: reason.to_string(),
-        }
-    }
-
-    pub(crate) fn cannot_create(what: &'static str, reason: impl ToString) -> Self {
-        Self::Make {
-            what,
-            reason: reason.to_string(),
-        }
-    }
-
-    pub fn diagnostic(&self) -> Diagnostic {
-        let object = |path: &Path| format!("key_file {}", path.display());
-        let copy = "copy cluster.key from a cluster member, or create a key with `peer keygen`";
-        let pem = "a PEM file created by `peer keygen`";
-        match self {
-            Self::Missing { path } => Diagnostic::new(ErrorCode::KeyFileMissing, object(path), "no such file", pem, copy),
-            Self::Unusable { path, reason } => Diagnostic::new(
-                ErrorCode::KeyFileUnusable,
-                object(path),
-                reason,
-                "a file owned by the user who runs peer",
-                "check the owner and mode of the file",
-            ),
-            Self::NoCertificate { path, reason } => {
-                Diagnostic::new(ErrorCode::KeyFileWithoutCertificate, object(path), reason, pem, copy)
-            }
-            Self::NoPrivateKey { path } => {
-                let found = "no private key that matches the first certificate";
-                Diagnostic::new(
-                    ErrorCode::KeyFileWithoutPrivateKey,
-                    object(path),
-                    found,
-                    "the CA certificate and its private key",
-                    copy,
-                )
-            }
-            Self::BadClusterId { path, found } => {
-                let expected = "the line `cluster-id: …` as written by `peer keygen --rotate`";
-                Diagnostic::new(
-                    ErrorCode::KeyFileClusterIdCorrupt,
-                    object(path),
-                    found,
-                    expected,
-                    "copy the whole file again from a cluster member",
-                )
-            }
-            Self::OtherCluster { path, found, own } => {
-                let expected = format!(
-                    "a key of cluster {own}, because the target databases identify the cluster's jobs by \
-                    this id"
-                );
-                let fix = "restore the old file and rotate it with `peer keygen --rotate --out FILE`; only a peer with an empty data_dir can join another cluster";
-                Diagnostic::new(
-                    ErrorCode::KeyFileOfOtherCluster,
-                    object(path),
-                    format!("the key of cluster {found}"),
-                    expected,
-                    fix,
-                )
-            }
-            Self::PeerKey { name, expected } => {
-                let fix = "create and rotate keys on the machine that has cluster.key; `peer keygen --peer NAME` creates the key for \
-                     a peer";
-                Diagnostic::new(
-                    ErrorCode::KeyFileWrongPurpose,
-                    "key file",
-                    format!("the peer key of `{name}`"),
-                    expected,
-                    fix,
-                )
-            }
-            Self::Exists { path } => {
-                let fix = "use the existing key, or write the new key to another file with `--out`; peers that have the old \
-                    cluster key will reject the new key";
-                Diagnostic::new(
-                    ErrorCode::KeyFileExists,
-                    object(path),
-                    "the file already exists",
-                    "a path that does not exist yet",
-                    fix,
-                )
-            }
-            Self::Make { what, reason } => Diagnostic::new(
-                ErrorCode::KeyGenerationFailed,
-                *what,
-                reason,
-                "a valid key or certificate",
-                "correct the error shown above",
-            ),
-        }
-    }
-}
 
 /// The cluster's key. Clones share one copy; it is never printed.
 #[derive(Clone)]
@@ -278,9 +137,9 @@ impl ClusterKey {
     /// whose clock is wrong. It stays trusted until the key is rotated out.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if the system provides no random numbers.
-    pub fn generate() -> Result<Self, KeyError> {
-        let made = |error: rcgen::Error| KeyError::cannot_create("cluster key", error);
+    /// The system provides no random numbers.
+    pub fn generate() -> Result<Self, Diagnostic> {
+        let made = |error: rcgen::Error| key_faults::cannot_create("cluster key", error);
         let signer = KeyPair::generate().map_err(made)?;
         let mut params = authority_params(1);
         // Give each cluster's CA a unique name, so that another cluster's certificate fails as "unknown issuer", not "bad
@@ -296,8 +155,8 @@ impl ClusterKey {
     /// missed one rotation can therefore still connect, and a second rotation invalidates a stolen key.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if the system provides no random numbers, or [`KeyError::PeerKey`] if this is a peer key.
-    pub fn rotated(&self) -> Result<Self, KeyError> {
+    /// The system provides no random numbers, or this is a peer key.
+    pub fn rotated(&self) -> Result<Self, Diagnostic> {
         self.require_cluster_key()?;
         let next = Self::generate()?;
         let pem = format!(
@@ -315,12 +174,12 @@ impl ClusterKey {
     ///
     /// # Errors
     /// Same as [`ClusterKey::rotated`].
-    pub fn for_peer(&self, name: &str) -> Result<Self, KeyError> {
+    pub fn for_peer(&self, name: &str) -> Result<Self, Diagnostic> {
         self.require_cluster_key()?;
         let mut pem = format!("{CLUSTER_ID_LINE}{}\n{}", self.inner.cluster_id.0, self.certificates());
         for signer in &self.inner.signers {
             let issued = signer.issue(&format!("{PEER_KEY_PREFIX}{name}"), authority_params(0));
-            let (certificate, key) = issued.map_err(|error| KeyError::cannot_create("peer key", error))?;
+            let (certificate, key) = issued.map_err(|error| key_faults::cannot_create("peer key", error))?;
             pem.push_str(&certificate.pem());
             pem.push_str(&key.serialize_pem());
         }
@@ -335,35 +194,32 @@ impl ClusterKey {
     /// Rejects a key issued for a peer other than `own`, because revoking `own` would not invalidate it.
     ///
     /// # Errors
-    /// [`KeyError::PeerKey`].
-    pub fn check_owner(&self, own: &str) -> Result<(), KeyError> {
+    /// This is the peer key of another peer.
+    pub fn check_owner(&self, own: &str) -> Result<(), Diagnostic> {
         let expected = format!("the key of this peer, `{own}`");
         let other = self.peer_name().filter(|name| name != own);
-        other.map_or(Ok(()), |name| Err(KeyError::PeerKey { name, expected }))
+        other.map_or(Ok(()), |name| Err(key_faults::peer_key(&name, expected)))
     }
 
-    fn require_cluster_key(&self) -> Result<(), KeyError> {
+    fn require_cluster_key(&self) -> Result<(), Diagnostic> {
         let expected = "the cluster key".to_owned();
         self.peer_name()
-            .map_or(Ok(()), |name| Err(KeyError::PeerKey { name, expected }))
+            .map_or(Ok(()), |name| Err(key_faults::peer_key(&name, expected)))
     }
 
     /// Reads the key file, and warns if users other than its owner can read it.
     ///
     /// # Errors
-    /// [`KeyError`] names the file and what is wrong with it.
-    pub fn load(path: &Path) -> Result<Self, KeyError> {
+    /// The error names the file and what is wrong with it.
+    pub fn load(path: &Path) -> Result<Self, Diagnostic> {
         let unusable = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound => KeyError::Missing { path: path.to_owned() },
-            _ => KeyError::unusable(path, error),
+            io::ErrorKind::NotFound => key_faults::missing(path),
+            _ => key_faults::unusable(path, error),
         };
         let facts = fs::metadata(path).map_err(unusable)?;
         if facts.len() > FILE_BYTES_MAX {
             let reason = format!("{} bytes, expected at most {FILE_BYTES_MAX}", facts.len());
-            return Err(KeyError::NoCertificate {
-                path: path.to_owned(),
-                reason,
-            });
+            return Err(key_faults::invalid(path, reason));
         }
         let mode = facts.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
@@ -378,11 +234,8 @@ impl ClusterKey {
     ///
     /// # Errors
     /// Same as [`ClusterKey::load`].
-    pub fn parse(pem: &[u8], path: &Path) -> Result<Self, KeyError> {
-        let no_certificate = |reason: String| KeyError::NoCertificate {
-            path: path.to_owned(),
-            reason,
-        };
+    pub fn parse(pem: &[u8], path: &Path) -> Result<Self, Diagnostic> {
+        let no_certificate = |reason: String| key_faults::invalid(path, reason);
         let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem)
             .collect::<Result<_, _>>()
             .map_err(|error| no_certificate(format!("not a PEM file: {error}")))?;
@@ -397,7 +250,7 @@ impl ClusterKey {
             signers.extend(Signer::find(authority, &intermediates, pem).map_err(no_certificate)?);
         }
         if signers.first().is_none_or(|signer| signer.authority != *first) {
-            return Err(KeyError::NoPrivateKey { path: path.to_owned() });
+            return Err(key_faults::invalid(path, "no private key that matches the first certificate"));
         }
         let pem = String::from_utf8_lossy(pem).into_owned();
         // If the key was never rotated, the cluster ID is the hash of its only certificate.
@@ -415,11 +268,11 @@ impl ClusterKey {
     /// Writes a new file that only its owner can read. Never overwrites.
     ///
     /// # Errors
-    /// [`KeyError::Exists`] or [`KeyError::Unusable`].
-    pub fn save(&self, path: &Path) -> Result<(), KeyError> {
+    /// The file exists, or cannot be written.
+    pub fn save(&self, path: &Path) -> Result<(), Diagnostic> {
         let unusable = |error: io::Error| match error.kind() {
-            io::ErrorKind::AlreadyExists => KeyError::Exists { path: path.to_owned() },
-            _ => unusable(path, &error),
+            io::ErrorKind::AlreadyExists => key_faults::exists(path),
+            _ => key_faults::unusable(path, error),
         };
         let mut options = fs::OpenOptions::new();
         let mut file = options
@@ -437,8 +290,8 @@ impl ClusterKey {
     /// root may rotate the key of a peer that runs as another user.
     ///
     /// # Errors
-    /// [`KeyError::Unusable`].
-    pub fn replace(&self, path: &Path) -> Result<(), KeyError> {
+    /// The file cannot be written.
+    pub fn replace(&self, path: &Path) -> Result<(), Diagnostic> {
         let mut draft = path.as_os_str().to_owned();
         draft.push(".new");
         let draft = PathBuf::from(draft);
@@ -455,7 +308,7 @@ impl ClusterKey {
         });
         replaced.map_err(|error| {
             drop(fs::remove_file(&draft));
-            unusable(path, &error)
+            key_faults::unusable(path, error)
         })
     }
 
@@ -500,11 +353,11 @@ impl ClusterKey {
     /// file can sign under, newest first.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if the node ID is not a DNS label, or the system provides no random numbers.
-    pub fn leaves(&self, node_id: &NodeId) -> Result<Vec<Leaf>, KeyError> {
+    /// The node ID is not a DNS label, or the system provides no random numbers.
+    pub fn leaves(&self, node_id: &NodeId) -> Result<Vec<Leaf>, Diagnostic> {
         if !is_label(&node_id.0) {
             let reason = format!("node id is `{node_id}`, expected 1 to {NAME_BYTES_MAX} characters from a-z, 0-9 and -");
-            return Err(KeyError::cannot_create("peer certificate", reason));
+            return Err(key_faults::cannot_create("peer certificate", reason));
         }
         self.inner
             .signers
@@ -514,7 +367,7 @@ impl ClusterKey {
                 let names = vec![format!("{node_id}{NAME_SUFFIX}")];
                 signer
                     .leaf(&node_id.0, names, usages)
-                    .map_err(|error| KeyError::cannot_create("peer certificate", error))
+                    .map_err(|error| key_faults::cannot_create("peer certificate", error))
             })
             .collect()
     }
@@ -524,8 +377,8 @@ impl ClusterKey {
     /// not accept the result as a peer certificate.
     ///
     /// # Errors
-    /// [`KeyError::Make`] if a name is not valid in a certificate, or if the system provides no random numbers.
-    pub fn https_leaf(&self, names: Vec<String>) -> Result<Leaf, KeyError> {
+    /// A name is not valid in a certificate, or the system provides no random numbers.
+    pub fn https_leaf(&self, names: Vec<String>) -> Result<Leaf, Diagnostic> {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let oldest = self
             .inner
@@ -533,7 +386,7 @@ impl ClusterKey {
             .last()
             .expect("a key without a signer is refused when it is made");
         let made = oldest.leaf("peer", names, usages);
-        made.map_err(|error| KeyError::cannot_create("HTTPS certificate", error))
+        made.map_err(|error| key_faults::cannot_create("HTTPS certificate", error))
     }
 
     fn newest_signer(&self) -> &KeyPair {
@@ -549,12 +402,8 @@ fn authority_params(levels: u8) -> CertificateParams {
     params
 }
 
-fn unusable(path: &Path, error: &io::Error) -> KeyError {
-    KeyError::unusable(path, error)
-}
-
 /// Returns the cluster ID from the `cluster-id:` line; `None` if the line is absent, as in a key that was never rotated.
-fn cluster_id_in(text: &str, path: &Path) -> Result<Option<ClusterId>, KeyError> {
+fn cluster_id_in(text: &str, path: &Path) -> Result<Option<ClusterId>, Diagnostic> {
     let Some(found) = text.lines().find_map(|line| line.strip_prefix(CLUSTER_ID_LINE)) else {
         return Ok(None);
     };
@@ -562,10 +411,7 @@ fn cluster_id_in(text: &str, path: &Path) -> Result<Option<ClusterId>, KeyError>
     if found.len() == 64 && found.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
         return Ok(Some(ClusterId(found.to_owned())));
     }
-    Err(KeyError::BadClusterId {
-        path: path.to_owned(),
-        found: found.chars().take(80).collect(),
-    })
+    Err(key_faults::invalid(path, format!("the cluster ID `{found:.80}`")))
 }
 
 fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
@@ -623,9 +469,11 @@ fn private_keys(pem: &[u8]) -> impl Iterator<Item = KeyPair> + '_ {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::diagnostic::ErrorCode;
+
     use super::*;
 
-    fn parse(pem: &str) -> Result<ClusterKey, KeyError> {
+    fn parse(pem: &str) -> Result<ClusterKey, Diagnostic> {
         ClusterKey::parse(pem.as_bytes(), Path::new("cluster.key"))
     }
 
@@ -644,7 +492,7 @@ mod tests {
         assert_eq!(loaded.cluster_id(), key.cluster_id());
         assert_eq!(loaded.derive(&[b"x"]), key.derive(&[b"x"]));
         assert_eq!(key.cluster_id().0.len(), 64);
-        assert!(matches!(key.save(&path), Err(KeyError::Exists { .. })));
+        assert!(key.save(&path).is_err_and(|fault| fault.code == ErrorCode::KeyFileExists));
     }
 
     #[test]
@@ -662,16 +510,16 @@ mod tests {
             parse(certificate),
             parse(&foreign),
         ]
-        .map(|loaded| loaded.expect_err("refused").diagnostic().code);
+        .map(|loaded| loaded.expect_err("refused").code);
         assert_eq!(
             codes,
             [
                 ErrorCode::KeyFileMissing,
                 ErrorCode::KeyFileUnusable,
-                ErrorCode::KeyFileWithoutCertificate,
-                ErrorCode::KeyFileWithoutCertificate,
-                ErrorCode::KeyFileWithoutPrivateKey,
-                ErrorCode::KeyFileWithoutPrivateKey
+                ErrorCode::KeyFileInvalid,
+                ErrorCode::KeyFileInvalid,
+                ErrorCode::KeyFileInvalid,
+                ErrorCode::KeyFileInvalid
             ]
         );
     }
@@ -720,10 +568,10 @@ mod tests {
     fn malformed_cluster_id_is_quoted_in_error() {
         let key = ClusterKey::generate().expect("random").rotated().expect("random");
         let damaged = pem_of(&key).replace(&key.cluster_id().0, "12ab");
-        let fault = parse(&damaged).expect_err("refused").diagnostic();
+        let fault = parse(&damaged).expect_err("refused");
         assert_eq!(
             (fault.code, fault.found.as_str()),
-            (ErrorCode::KeyFileClusterIdCorrupt, "12ab")
+            (ErrorCode::KeyFileInvalid, "the cluster ID `12ab`")
         );
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod handshakes;
 pub mod hello;
 pub mod https;
 pub mod key;
+pub(crate) mod key_faults;
 mod link_control;
 pub mod links;
 pub mod message;

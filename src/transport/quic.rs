@@ -10,6 +10,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::NodeId;
 use peer_replication::link::Congestion;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -22,7 +23,8 @@ use tracing::info;
 
 use crate::transport::config::EndpointConfig;
 use crate::transport::error::TransportError;
-use crate::transport::key::{ClusterKey, KeyError};
+use crate::transport::key::ClusterKey;
+use crate::transport::key_faults;
 use crate::transport::link_control::LinkControls;
 use crate::transport::tcp::RoutingSocket;
 use crate::transport::tls;
@@ -137,15 +139,15 @@ fn bind_ports(listen: SocketAddr, link_rate: u64) -> io::Result<(UdpSocket, TcpL
 /// Returns the configurations for outgoing and incoming connections with this key.
 ///
 /// # Errors
-/// [`KeyError`] if the key or the node ID cannot be used.
+/// The key or the node ID cannot be used.
 pub fn configs(
     key: &ClusterKey,
     node_id: &NodeId,
     congestion: Congestion,
     windows: Windows,
-) -> Result<(quinn::ClientConfig, quinn::ServerConfig), KeyError> {
+) -> Result<(quinn::ClientConfig, quinn::ServerConfig), Diagnostic> {
     let tls = tls::configs(key, node_id)?;
-    let no_suite = |_| KeyError::cannot_create("TLS configuration", "no QUIC cipher suite");
+    let no_suite = |_| key_faults::cannot_create("TLS configuration", "no QUIC cipher suite");
     let mut client = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls.client).map_err(no_suite)?));
     let server = QuicServerConfig::try_from(tls.server).map_err(no_suite)?;
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::NodeId;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
@@ -18,7 +19,8 @@ use rustls::{DistinguishedName, RootCertStore, SignatureScheme};
 use rustls_pki_types::CertificateDer;
 
 use crate::transport::error::TransportError;
-use crate::transport::key::{ClusterKey, KeyError, Leaf, node_id_in};
+use crate::transport::key::{ClusterKey, Leaf, node_id_in};
+use crate::transport::key_faults;
 
 /// ALPN protocol name. Clients of any other protocol are rejected during the handshake.
 const PROTOCOL: &[u8] = b"peer/1";
@@ -31,9 +33,9 @@ pub(crate) struct TlsConfigs {
 /// Builds the client and server configurations, with newly issued certificates for this peer.
 ///
 /// # Errors
-/// [`KeyError`] if the node ID or a CA cannot be used.
-pub(crate) fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, KeyError> {
-    let made = |reason: String| KeyError::cannot_create("TLS configuration", reason);
+/// The node ID or a CA cannot be used.
+pub(crate) fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, Diagnostic> {
+    let made = |reason: String| key_faults::cannot_create("TLS configuration", reason);
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
     for authority in key.authorities() {

@@ -24,14 +24,14 @@ table = "orders"
 fn job_errors_render_as_text_and_json() {
     let faults =
         parse_job(&JOB.replace("user = \"repl\"", "user = \"repl\"\nport = \"3306\"\nhots = 1")).expect_err("is refused");
-    let expected = "PEER1103 `source.port` at line 6, column 8\n  found:    a value of type string\n  \
+    let expected = "PEER1104 `source.port` at line 6, column 8\n  found:    a value of type string\n  \
         expected: a whole number from 1 to 65535\n  fix:      port = 3306\n\
         PEER1102 `source.hots` at line 7, column 1\n  found:    unknown key\n";
     assert!(faults.to_string().starts_with(expected), "{faults}");
     let json = serde_json::to_value(&faults).unwrap();
     assert_eq!(
         (json["code"].as_str(), json["faults"][1]["fix"].as_str()),
-        (Some("PEER1103"), Some("did you mean `host`?"))
+        (Some("PEER1104"), Some("did you mean `host`?"))
     );
 }
 

@@ -10,7 +10,7 @@ use chitchat::{ChitchatId, Serializable};
 use gossip_node::{Network, Node};
 use peer::gossip::keys::{Profile, TASK_BYTES_MAX, VALUE_BYTES_MAX};
 use peer::gossip::membership::GOSSIP_INTERVAL;
-use peer::gossip::{Departure, Fact, GossipError, Membership, MembershipConfig, TaskFact};
+use peer::gossip::{Departure, Fact, Membership, MembershipConfig, TaskFact};
 use peer::transport::message::{GossipPacket, StreamKind};
 use peer_cluster::job_table::TaskBrief;
 use peer_cluster::membership::member::{Member, MemberState, TaskCounts};
@@ -173,7 +173,7 @@ async fn oversized_gossip_value_is_refused() {
         interval: GOSSIP_INTERVAL,
     };
     let refused = Membership::start(config, node.endpoint.clone());
-    assert!(matches!(refused.err(), Some(GossipError::ValueTooLong { .. })));
+    assert!(matches!(&refused.err(), Some(fault) if fault.code == "PEER1651"));
 
     let brief = |error: String| TaskBrief {
         error: Some(error.into()),
@@ -188,9 +188,12 @@ async fn oversized_gossip_value_is_refused() {
         })
     };
     let refused = node.membership.set(&task(0, TASK_BYTES_MAX + 1));
-    assert!(matches!(refused, Err(GossipError::ValueTooLong { .. })), "{refused:?}");
+    assert!(matches!(&refused, Err(fault) if fault.code == "PEER1651"), "{refused:?}");
     let total = (0..100).find_map(|n| node.membership.set(&task(n, TASK_BYTES_MAX)).err());
-    assert!(matches!(total, Some(GossipError::TotalTooLong { .. })), "{total:?}");
+    assert!(
+        matches!(&total, Some(fault) if fault.code == "PEER1651" && fault.object.contains("state")),
+        "{total:?}"
+    );
     node.kill().await;
 }
 

@@ -337,7 +337,7 @@ fn tables(fixture: &CheckFixture) -> Vec<Case> {
             })
             .warns("not visible to this account")
             .fixed(ServerRole::Source),
-        case("one address on both sides", "PEER1364")
+        case("one address on both sides", "PEER1365")
             .spec(|spec| spec.sink.endpoint_mut().port = servers().source.port)
             .fails("both 127.0.0.1"),
         case("one server under two names", "PEER1365")

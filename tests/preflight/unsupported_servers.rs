@@ -124,7 +124,7 @@ async fn unsupported_server_reports_only_its_version() {
             .await
             .unwrap();
         for findings in [source.findings, target.findings] {
-            let about_server = |finding: &&Diagnostic| finding.severity == Severity::Fail && finding.code != "PEER1364";
+            let about_server = |finding: &&Diagnostic| finding.severity == Severity::Fail && finding.code != "PEER1365";
             let bad: Vec<&Diagnostic> = findings.iter().filter(about_server).collect();
             assert_eq!(bad.len(), 1, "{bad:#?}");
             println!(

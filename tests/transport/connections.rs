@@ -349,7 +349,7 @@ async fn unresponsive_address_times_out() {
         assert!(matches!(error, TransportError::TimedOut { .. }), "{error:?}");
         assert_eq!(
             (error.diagnostic().code.to_string().as_str(), error.disposition()),
-            ("PEER1205", Disposition::Retry)
+            ("PEER1206", Disposition::Retry)
         );
     }
     assert!(start.elapsed() < OPEN_FAILS_WITHIN, "{:?}", start.elapsed());

@@ -185,8 +185,6 @@ impl FlowError {
 
     /// Describes the error for users. The list is never empty.
     pub fn diagnostics(&self) -> Diagnostics {
-        let retried =
-            || Action::nothing("The stream is opened again. If this persists, check the network between the two peers.");
         let (code, fix) = match self {
             Self::FirstStart(error) => return error.diagnostics(),
             Self::Database(failure) => return failure.diagnostic.clone().into(),
@@ -204,16 +202,19 @@ impl FlowError {
                 )
                 .into();
             }
-            Self::Wire(_) => (ErrorCode::MalformedPeerMessage, BUG_ADVICE.into()),
-            Self::OutOfOrder { .. } => (ErrorCode::OutOfOrder, BUG_ADVICE.into()),
+            Self::Wire(_) | Self::OutOfOrder { .. } => (ErrorCode::MalformedPeerMessage, BUG_ADVICE.into()),
             Self::Completed => (ErrorCode::JobCompleted, Remedy::Automatic.into()),
-            Self::Silent { .. } => (ErrorCode::StreamSilent, retried()),
-            Self::Ended(_) | Self::StageEnded(_) => (ErrorCode::StreamEnded, retried()),
-            Self::StopTimedOut { .. } => (ErrorCode::StopTimedOut, retried()),
-            Self::TooLarge { .. } => (ErrorCode::RowTooLarge, Action::edit_job("exclude the table")),
+            Self::Silent { .. } | Self::Ended(_) | Self::StageEnded(_) | Self::StopTimedOut { .. } => (
+                ErrorCode::StreamEnded,
+                Action::nothing("The stream is opened again. If this persists, check the network between the two peers."),
+            ),
+            Self::TooLarge { .. } => (
+                ErrorCode::RowTooLarge,
+                Action::manual("on the source, delete or shorten the row of that size").then(Remedy::Resync),
+            ),
             Self::XaTooLarge { .. } => (
                 ErrorCode::XaTooLarge,
-                Action::manual("end the prepared transactions with XA COMMIT or XA ROLLBACK"),
+                Action::manual("end the prepared transactions with XA COMMIT or XA ROLLBACK").then(Remedy::Resync),
             ),
         };
         Diagnostic::stating(code, "stream", self.to_string(), fix).into()

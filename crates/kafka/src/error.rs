@@ -111,7 +111,7 @@ impl KafkaError {
             Self::TooLong { what, .. } => Diagnostic::new(ErrorCode::KafkaTransactionTooLarge, what, self.to_string(), "", Action::edit_job("raise `transaction_timeout` under [sink]")),
             Self::UnknownDefinition { gtid, .. } => Diagnostic::new(ErrorCode::KafkaDdlResultUnknown, format!("schema change {gtid}"), self.to_string(), "", Action::from(Remedy::Skip).note("The table is copied again; consumers receive no deletes for rows that were deleted in the meantime.")).with_transaction(gtid),
             Self::Rules(fault) => fault.clone(),
-            Self::OutOfOrder(_) => Diagnostic::new(ErrorCode::OutOfOrder, "stream of the job", self.to_string(), "", BUG_ADVICE),
+            Self::OutOfOrder(_) => Diagnostic::new(ErrorCode::MalformedPeerMessage, "stream of the job", self.to_string(), "", BUG_ADVICE),
         }
     }
 

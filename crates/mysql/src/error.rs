@@ -493,7 +493,7 @@ impl Error {
                 operation,
                 limit,
             } => of_server(
-                ErrorCode::DatabaseTimedOut,
+                ErrorCode::DatabaseConnectionLost,
                 address,
                 format!("`{address}` did not respond within {limit:?} ({operation})"),
                 Action::nothing(RETRIED),
@@ -701,7 +701,6 @@ fn server_error(address: &str, table: Option<&TableName>, operation: &str, numbe
     let code = match number {
         _ if LOGIN_REFUSED.contains(&number) => ErrorCode::LoginRefused,
         _ if RIGHTS.contains(&number) => ErrorCode::MissingPrivilege,
-        1049 => ErrorCode::UnknownSchema,
         1205 | 1213 => ErrorCode::LockConflict,
         1419 => ErrorCode::UntrustedCreator,
         _ => ErrorCode::StatementRefused,

@@ -175,10 +175,8 @@ async fn run_as_owner<S: Sink>(
             // The original error matters more than a subsequent failure to release the fence.
             _ => drop(sink.release().await),
         }
-        if matches!(
-            error.code(),
-            ErrorCode::UnknownSchema | ErrorCode::TargetTableMissing | ErrorCode::StatementRefused
-        ) && let Some(applied) = meter.committed_position()
+        if matches!(error.code(), ErrorCode::TargetTableMissing | ErrorCode::StatementRefused)
+            && let Some(applied) = meter.committed_position()
             && matches!(S::ownership(target).inspect(&args.request.job).await, Ok(None))
         {
             // The statement failed because the meta schema is gone.

@@ -153,11 +153,11 @@ fn reports_all_errors_with_locations() {
         "PEER1102 `nmae` at line 3, column 1 | unknown key",
         "PEER1104 `source.port` at line 6, column 8 | `70000`",
         "PEER1102 `source.strat` at line 7, column 1 | unknown key",
-        "PEER1103 `sink.user` at line 12, column 8 | a value of type integer",
+        "PEER1104 `sink.user` at line 12, column 8 | a value of type integer",
         "PEER1104 `sink.tls` at line 13, column 7 | `yes`",
         "PEER1104 `link.rate` at line 20, column 8 | `20 MB`",
         "PEER1104 `link.batch_bytes` at line 21, column 15 | `1 GiB`",
-        "PEER1103 `link.batch_delay` at line 22, column 15 | a value of type boolean",
+        "PEER1104 `link.batch_delay` at line 22, column 15 | a value of type boolean",
     ];
     assert_eq!(found, expected);
 }
@@ -281,7 +281,7 @@ fn distinguishes_invalid_from_unsupported_values() {
         ("[restart]\nattempts = -1", "PEER1104"),
         ("[filter]\nskip = [\"dml.truncate\"]", "PEER1104"),
         ("[apply]\ncheck = \"none\"", "PEER1104"),
-        ("[source.snapshot]\nchunk_rows = \"many\"", "PEER1103"),
+        ("[source.snapshot]\nchunk_rows = \"many\"", "PEER1104"),
     ] {
         let found = faults(&format!("{SMALL}\n{tail}\n"));
         assert!(found.len() == 1 && found[0].starts_with(code), "{found:?}");
@@ -660,7 +660,7 @@ fn value_of_the_wrong_type_is_one_fault() {
         format!("{SMALL}[reschedule]\ninterval = true"),
     ] {
         let found = faults(&text);
-        assert!(found.len() == 1 && found[0].starts_with("PEER1103"), "{found:?}");
+        assert!(found.len() == 1 && found[0].starts_with("PEER1104"), "{found:?}");
     }
 }
 

@@ -132,7 +132,7 @@ fn invalid_rule_is_reported_with_location() {
         ),
         (
             "[[constraint]]\nattribute = \"${meta.x}\"\nvalue = [1]",
-            "PEER1103 `constraint[1].value` at line 14, column 9 | a value of type array",
+            "PEER1104 `constraint[1].value` at line 14, column 9 | a value of type array",
         ),
         (
             "[[constraint]]\nvalue = \"x\"",

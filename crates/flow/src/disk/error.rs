@@ -72,7 +72,7 @@ impl StoreError {
                 "correct the owner and mode of the directory, or set another `data_dir`",
             ),
             Self::Write { path, reason } => Diagnostic::new(
-                ErrorCode::DataWriteFailed,
+                ErrorCode::DataDirUnusable,
                 shown(path),
                 format!("cannot write: {reason}"),
                 "a durable write",

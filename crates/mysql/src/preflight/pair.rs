@@ -80,7 +80,7 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Diagnostic {
 pub(crate) fn check_endpoints(spec: &JobSpec) -> Diagnostic {
     let source = &spec.source.endpoint;
     let target = spec.sink.endpoint();
-    let check = Check::new(ErrorCode::SameAddress, "endpoints of source and target");
+    let check = Check::new(ErrorCode::SameServer, "endpoints of source and target");
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);
         return check.fail(found, "two different servers", "correct one of the two endpoints in the job");

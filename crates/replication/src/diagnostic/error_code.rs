@@ -42,7 +42,6 @@ error_codes! {
     // cluster.toml
     ClusterFileSyntax = 1001,
     ClusterFileUnknownKey = 1002,
-    ClusterFileWrongType = 1003,
     ClusterFileInvalidValue = 1004,
     ClusterFileMissingKey = 1005,
     ClusterFileUnreadable = 1007,
@@ -67,7 +66,6 @@ error_codes! {
     // job.toml
     JobFileSyntax = 1101,
     JobFileUnknownKey = 1102,
-    JobFileWrongType = 1103,
     JobFileInvalidValue = 1104,
     JobFileMissingKey = 1105,
     InvalidConstraint = 1107,
@@ -88,7 +86,6 @@ error_codes! {
     ClusterNameMismatch = 1202,
     WireVersionMismatch = 1203,
     PeerIdentityMismatch = 1204,
-    PeerTimedOut = 1205,
     PeerConnectionLost = 1206,
     PeerPortUnavailable = 1207,
     MalformedPeerMessage = 1208,
@@ -96,8 +93,7 @@ error_codes! {
     PeerRevoked = 1210,
     KeyFileMissing = 1211,
     KeyFileUnusable = 1212,
-    KeyFileWithoutCertificate = 1213,
-    KeyFileWithoutPrivateKey = 1214,
+    KeyFileInvalid = 1213,
     KeyFileExists = 1215,
     KeyGenerationFailed = 1216,
     AdvertisedAddressUnreachable = 1217,
@@ -107,10 +103,8 @@ error_codes! {
     // MySQL
     DatabaseUnreachable = 1301,
     DatabaseConnectionLost = 1302,
-    DatabaseTimedOut = 1303,
     LoginRefused = 1304,
     MissingPrivilege = 1305,
-    UnknownSchema = 1306,
     LockConflict = 1307,
     StatementRefused = 1308,
     DatabaseTlsFailed = 1310,
@@ -146,7 +140,6 @@ error_codes! {
     BinlogPosition = 1361,
     SourceTable = 1362,
     TargetReadOnly = 1363,
-    SameAddress = 1364,
     SameServer = 1365,
     TargetPrivileges = 1366,
     BinlogFilter = 1367,
@@ -154,11 +147,8 @@ error_codes! {
     DdlNotSkippable = 1371,
 
     // Flows
-    StreamSilent = 1403,
     StreamEnded = 1404,
-    OutOfOrder = 1405,
     RowTooLarge = 1406,
-    StopTimedOut = 1407,
     TaskDied = 1408,
     XaTooLarge = 1410,
 
@@ -181,13 +171,10 @@ error_codes! {
     DataFileCorrupt = 1602,
     UnknownDataFormat = 1603,
     DataDirUnusable = 1604,
-    DataWriteFailed = 1605,
     DataDirCloned = 1606,
 
     // Gossip
-    GossipValueTooLong = 1651,
-    GossipKeyInvalid = 1652,
-    GossipStateTooLarge = 1653,
+    GossipStateRejected = 1651,
     TableExchangeIncomplete = 1654,
     JobTableTooLarge = 1655,
 
@@ -303,7 +290,6 @@ error_codes! {
     ProtectedSchema = 2103,
     TooManyPatterns = 2104,
     InvalidSnapshot = 2110,
-    KeyFileClusterIdCorrupt = 2121,
     KeyFileOfOtherCluster = 2122,
     KeyFileWrongPurpose = 2123,
 
@@ -346,10 +332,7 @@ impl ErrorCode {
 
     /// Whether a database was unreachable, dropped the connection or did not answer.
     pub fn is_connection_failure(self) -> bool {
-        matches!(
-            self,
-            Self::DatabaseUnreachable | Self::DatabaseConnectionLost | Self::DatabaseTimedOut
-        )
+        matches!(self, Self::DatabaseUnreachable | Self::DatabaseConnectionLost)
     }
 
     /// Whether the error concerns a secret or a server's identity, which must be verified before a secret is sent to that server.
