@@ -13,7 +13,7 @@ use peer_cluster::membership::member::find;
 use peer_flow::error::FlowError;
 use peer_mysql::credentials;
 use peer_mysql::stages::{MysqlSource, prerequisites};
-use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::{JobSpec, SourceStatus, Task};
 use peer_replication::wire::{Json, WireError};
@@ -180,7 +180,7 @@ async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Di
             format!("job {job}"),
             found,
             "the same version of the job on all peers",
-            "No action needed if the job was just updated.",
+            Action::nothing("The peers exchange the new version within seconds."),
         ));
     }
     credentials::permit(own.me().connector(), spec, Task::Source).map_err(|error| error.diagnostic())

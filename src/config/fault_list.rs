@@ -130,7 +130,7 @@ impl FaultList {
         let found = format!("a value of type {}", node.get_ref().type_str());
         self.add(
             at,
-            Diagnostic::new(self.codes.kind, self.object(key, at), found, expected, fix),
+            Diagnostic::new(self.codes.value, self.object(key, at), found, expected, fix),
         );
     }
 

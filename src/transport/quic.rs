@@ -106,7 +106,8 @@ pub fn bind(config: &EndpointConfig, windows: Windows) -> Result<Bound, Transpor
     let EndpointConfig {
         listen, key, node_id, ..
     } = config;
-    let (client, server) = configs(key, node_id, config.congestion, windows)?;
+    let (client, server) =
+        configs(key, node_id, config.congestion, windows).map_err(|fault| TransportError::Key(Box::new(fault)))?;
     let bound = |error: io::Error| TransportError::Bind {
         addr: *listen,
         reason: error.to_string(),

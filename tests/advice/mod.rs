@@ -3,8 +3,12 @@
 //! The test whose name begins with `peerNNNN_` supplies the example on that code's page. `project::stopping_codes` requires one for each
 //! code that can stop a job.
 
+mod cluster;
+mod copy;
+mod job_file;
 mod page_example;
 pub mod printed_fix;
+mod settings;
 mod source;
 mod target;
 
@@ -39,4 +43,21 @@ fn streaming(builder: ClusterBuilder) -> TestCluster {
     cluster.start_job();
     cluster.await_equal(LIMIT);
     cluster
+}
+
+/// Submits a job that must be refused with this code.
+fn refused(cluster: &TestCluster, file: &str, code: &str) -> PrintedFix {
+    PrintedFix::of_failure(cluster, &cluster.peers.any().cli(&["submit", file]), code)
+}
+
+/// Carries out the fix of a refusal, and submits the same file again.
+fn resubmit(cluster: &TestCluster, file: &str, fix: &PrintedFix) {
+    fix.paste(cluster);
+    cluster.start_job_from(file);
+    cluster.await_equal(LIMIT);
+}
+
+/// Writes the job's file with these additional lines in the entry of its last table.
+fn with_rule(cluster: &TestCluster, lines: &str) -> String {
+    cluster.edited_file(&[("[sink]", &format!("{}\n[sink]", cluster.expand(lines)))])
 }

@@ -1,6 +1,8 @@
 //! Accidents on the target.
 
-use super::{PrintedFix, orders, screen, streaming};
+use super::{PrintedFix, filled, orders, screen, streaming};
+use crate::support::accounts;
+use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 
 const INSERT: &str = "INSERT INTO {}.t VALUES (1000, 'longer than three')";
@@ -115,4 +117,79 @@ fn jobs_with_the_same_unreachable_target_are_shown_once() {
     });
     println!("{overview}");
     assert_eq!(overview.matches("\nfix ").count(), 1, "{overview}");
+}
+
+fn paused_at_schema_change() -> TestCluster {
+    let mut cluster = filled(orders());
+    cluster.job.sink = "on_ddl = \"pause\"\n".into();
+    cluster.start_job();
+    cluster.on_source(&["ALTER TABLE {}.t ADD w INT", "INSERT INTO {}.t VALUES (2, '2', 2)"]);
+    cluster
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer1322_schema_change_is_approved() {
+    let cluster = paused_at_schema_change();
+    PrintedFix::await_for(&cluster, "PEER1322").run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer1371_skipped_schema_change_is_applied_after_all() {
+    let cluster = paused_at_schema_change();
+    let status = cluster.await_status("the job pauses", |status| status["failure"].is_object());
+    cluster.cli(&[
+        "skip",
+        "orders",
+        status["failure"]["gtid"].as_str().unwrap(),
+        "--reason",
+        "not wanted",
+    ]);
+    cluster.job_command("resume");
+    PrintedFix::await_for(&cluster, "PEER1371").run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer1325_schema_of_a_parent_table_is_allowed() {
+    let cluster = filled(orders());
+    let peer = cluster.peers.any();
+    let secret = |arguments: &[&str]| {
+        let password = crate::support::guard::folder().join("password");
+        std::fs::write(&password, accounts::PASSWORD).unwrap();
+        let mut command = crate::support::peers::peer_command();
+        command.arg("secret").args(arguments).arg("--data-dir").arg(peer.data_dir());
+        assert!(
+            command
+                .stdin(std::fs::File::open(password).unwrap())
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    accounts::grant_for_job_file(&[&cluster.file()]);
+    cluster.on_target(&["GRANT REFERENCES ON parents.* TO job_target"]);
+    let address = format!("127.0.0.1:{}", servers().target.port);
+    secret(&[
+        "set",
+        "target",
+        "--for",
+        &address,
+        "--use",
+        "write",
+        "--schema",
+        &cluster.schema.base,
+        "--schema",
+        &cluster.schema.meta,
+    ]);
+    let login = "user = \"job_target\"\npassword = { secret = \"target\" }\n";
+    cluster.start_job_from(&cluster.rewritten_file(|text| accounts::with_login(text, accounts::TARGET, login)));
+    cluster.on_source(&[
+        "SET foreign_key_checks = 0",
+        "ALTER TABLE {}.t ADD p INT, ADD FOREIGN KEY (p) REFERENCES parents.p (id)",
+    ]);
+    PrintedFix::await_for(&cluster, "PEER1325")
+        .follow("peer secret allow", || secret(&["allow", "target", "--schema", "parents"]))
+        .run(&cluster);
 }

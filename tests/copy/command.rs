@@ -495,12 +495,12 @@ fn run_printed_grants(user: &CopyUser, flags: &[&str]) -> Option<i32> {
     println!("{text}");
     let codes = text.matches("PEER").count() - text.matches(DURABILITY_WARNING).count();
     assert_eq!(codes, 1, "{text}");
-    let (on_source, on_target) = text.split_once("on the target, run:").unwrap_or((&text, ""));
-    for (server, part) in [(user.cluster.source, on_source), (user.target, on_target)] {
-        let grants: Vec<&str> = part
+    for (server, side) in [(user.cluster.source, "-- on the source"), (user.target, "-- on the target")] {
+        let grants: Vec<&str> = text
             .lines()
             .map(str::trim)
-            .filter(|line| line.starts_with("GRANT "))
+            .filter(|line| line.ends_with(side))
+            .map(|line| line.trim_start_matches("fix:"))
             .collect();
         user.cluster.run(&server, &grants);
     }

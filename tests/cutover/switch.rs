@@ -10,6 +10,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::cluster::{LockGuard, TestCluster};
 use crate::support::servers::{self, RestoreWritable, Server};
 use crate::support::wait::until;
@@ -575,6 +576,19 @@ fn p1_peer_that_missed_the_switch_does_not_run_the_old_job() {
         sites.peers.any().log().contains("by `peer switch`").then_some(())
     });
     assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.bag"), "1");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer2071_writable_target_is_closed_before_the_switch() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("orders").site_tables().one_peer().build();
+    prepare_switch(&sites, false);
+    sites.on_site(1, &["SET GLOBAL read_only = OFF"]);
+    PrintedFix::of_failure(&sites, &sites.peers.any().cli(&["switch", "0-1"]), "PEER2071").paste(&sites);
+    sites.cli(&["switch", "0-1"]);
+    sites.on_site(1, &["INSERT INTO {}.t VALUES (1, 'replicated back')"]);
+    sites.await_site_equal(&sites.servers[1]);
 }
 
 #[test]

@@ -200,7 +200,10 @@ fn p4_old_cluster_cannot_delete_the_progress_of_its_successor() {
         let refusal = old.json(command).unwrap_err();
         assert!(refusal.contains("PEER1316") && !refusal.contains("--address"), "{refusal}");
     }
-    assert!(fix.contains("`peer purge orders`") && !fix.contains("--target"), "{fix}");
+    assert!(
+        fix.contains("`peer purge orders --yes`") && !fix.contains("--target"),
+        "{fix}"
+    );
     old.json(&["purge", JOB, "--yes"]).unwrap();
     until("the old owner has looked at the target", SOON, || {
         old.log()

@@ -12,6 +12,7 @@ use support::servers::{Server, servers};
 use support::wait::until;
 use tokio::runtime::Runtime;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support;
 
 /// For what takes seconds on a quiet machine.
@@ -288,7 +289,7 @@ fn transactions_prepared_before_the_job_starts_arrive_on_commit() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
+fn peer2063_job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
     let mut cluster = TestCluster::builder("xapurged").tables(&["t"]).private_source(&[]).build();
     let _ends = XaCleanup(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
@@ -301,16 +302,10 @@ fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
             .as_str()
             .is_some_and(|reason| reason.contains("X'6f6c64',X'',1"))
     };
-    let status = await_job(&cluster, "the job says what it waits for", names_it);
-    assert!(
-        status["problem"]["fix"]
-            .as_str()
-            .unwrap()
-            .contains("its XID: X'6f6c64',X'',1"),
-        "{status:#}"
-    );
-    commit(&cluster, "'old'");
-    await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    await_job(&cluster, "the job says what it waits for", names_it);
+    PrintedFix::await_for(&cluster, "PEER2063")
+        .follow("its XID: X'6f6c64',X'',1", || commit(&cluster, "'old'"))
+        .recover(&cluster);
     await_equal(&cluster);
 }
 

@@ -116,6 +116,17 @@ pub fn start_series_as(series: &str, role: Role, name: &str, flags: &[&str]) -> 
 
 /// Stops a private server, lets `change` work on its data directory, and starts it again on the same port.
 pub fn while_stopped(name: &str, change: impl FnOnce(&Path)) {
+    stop(name);
+    change(&folder_of(name).join("data"));
+    start_again(name, &[]);
+}
+
+/// Starts a stopped private server on its port. Unless `flags` is empty, it replaces the earlier flags.
+pub fn start_again(name: &str, flags: &[&str]) {
+    launch(&[], &folder_of(name), flags);
+}
+
+pub fn stop(name: &str) {
     let folder = folder_of(name);
     assert!(
         Command::new(guard::script("mysql"))
@@ -125,8 +136,6 @@ pub fn while_stopped(name: &str, change: impl FnOnce(&Path)) {
             .expect("scripts/mysql runs")
             .success()
     );
-    change(&folder.join("data"));
-    launch(&[], &folder, &[]);
 }
 
 fn folder_of(name: &str) -> PathBuf {

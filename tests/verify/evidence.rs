@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::guard::{self, copy_folder};
@@ -68,7 +69,7 @@ fn incomplete_binlog_stops_the_job() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn restored_source_that_reuses_gtids_stops_the_job() {
+fn peer1323_restored_source_that_reuses_gtids_stops_the_job() {
     let mut cluster = TestCluster::builder("restored").tables(&["t"]).private_source(&[]).build();
     let (file, backup) = (cluster.file(), guard::folder().join("backup"));
     accounts::grant_for_job_file(&[&file]);
@@ -83,8 +84,7 @@ fn restored_source_that_reuses_gtids_stops_the_job() {
     cluster.peers.restart_all();
     cluster.await_failure("PEER1323");
     assert_eq!(cluster.target_number("SELECT MAX(id) FROM {}.t"), 39);
-    cluster.run_suggested_commands();
-    cluster.await_equal(LIMIT);
+    PrintedFix::await_for(&cluster, "PEER1323").run(&cluster);
 }
 
 #[test]

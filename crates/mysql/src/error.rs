@@ -609,7 +609,7 @@ impl Error {
                 ErrorCode::BrokenBinlogStream,
                 address,
                 redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason),
-                Action::nothing("The binary log is read again. If this persists, the file on the source is damaged."),
+                Action::nothing("The binary log is read again."),
             ),
             Self::DdlFailed {
                 gtid,

@@ -123,7 +123,7 @@ impl<'a> ServerPair<'a> {
                             &self.spec.name,
                             "its definer has changed since the check",
                             "",
-                            "",
+                            Action::rerun(&[]),
                         ));
                     }
                     shown.definition.map(if is_trial {
@@ -149,9 +149,7 @@ impl<'a> ServerPair<'a> {
                 ErrorCode::SecretUseForbidden => fault.fix.clone(),
                 ErrorCode::UntrustedCreator => fault.fix.clone().note("Leave it on during the switch."),
                 // The job would fail if the target had a trigger.
-                _ if object.kind == ObjectKind::Trigger => {
-                    "correct the trigger on the source, or drop it there and create it on the target after the switch".into()
-                }
+                _ if object.kind == ObjectKind::Trigger => "correct the trigger on the source".into(),
                 _ => format!(
                     "create the object on the target manually, with its grants if it is an account, and add --exclude '{}'",
                     ItemName::from(object).pattern()

@@ -288,14 +288,13 @@ impl Readiness<'_> {
             );
         }
         if target.is_writable {
+            let scope = if target.survey.forgets_settings { "GLOBAL" } else { "PERSIST" };
             self.refuse(
                 "the target is writable",
                 "a target that rejects application writes until the switch opens it",
-                if target.survey.forgets_settings {
-                    "run SET GLOBAL read_only = ON on the target; the job can still write to it"
-                } else {
-                    "run SET PERSIST read_only = ON on the target; the job can still write to it"
-                },
+                Action::sql(format!("SET {scope} read_only = ON"))
+                    .on(Side::Target)
+                    .note("The job can still write to it."),
             );
         }
         if source.survey.is_group_member || source.survey.ignores_persisted {
@@ -307,7 +306,7 @@ impl Readiness<'_> {
             self.refuse(
                 &format!("{cause} would make the source writable again"),
                 "a source that stays read-only",
-                "stop the applications, and switch with --wait-for-quiet",
+                Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"])),
             );
         }
         // Objects that can bypass `read_only` on the source matter only with a failback job, or if they are copied to the target.
@@ -324,7 +323,7 @@ impl Readiness<'_> {
             self.refuse(
                 &format!("{} can write despite read_only", format_objects(&events)),
                 "no event whose definer has SUPER or CONNECTION_ADMIN",
-                "disable the event with ALTER EVENT, or move it with --objects",
+                "disable the event with ALTER EVENT",
             );
         }
         self.cutover.uses_offline_mode = target.is_offline;
@@ -356,7 +355,7 @@ impl Readiness<'_> {
                     &found,
                     "no connected account that can write to these schemas despite read_only (because it has SUPER or \
                      CONNECTION_ADMIN)",
-                    "close those sessions, or revoke SUPER and CONNECTION_ADMIN from their accounts",
+                    "close those sessions",
                 );
             }
         }
@@ -381,8 +380,7 @@ impl Readiness<'_> {
                 .push(format!("Note: this job does not replicate {}.", names(stale)));
         }
         if !missing.is_empty() {
-            let fix = "add the tables to the job with `peer submit --update`; if their rows are not needed, create empty tables on \
-                 the target instead";
+            let fix = Action::edit_job("add the tables to the job file");
             self.refuse(
                 &format!("the target is missing {}", names(missing)),
                 "a target that has every table in the job's schemas",
@@ -577,7 +575,7 @@ impl Readiness<'_> {
                             one_line(definer)
                         ),
                         "definers that exist on the target",
-                        "create the account on the target, or leave its objects out with --exclude",
+                        "create the account on the target",
                     );
                 }
             }
@@ -658,7 +656,7 @@ impl Readiness<'_> {
             self.refuse(
                 &format!("the source has {writing}"),
                 "no writer on the old source other than the failback job",
-                "move these objects to the target with --objects, or switch with --no-failback",
+                Action::rerun(&["--objects"]).note("This moves them to the target."),
             );
         }
     }
@@ -730,13 +728,17 @@ impl Readiness<'_> {
             return self.refuse(
                 &format!("a job named {} already exists", back.name),
                 "an unused name for the failback job",
-                "purge that job, or switch with --no-failback",
+                "purge that job",
             );
         }
-        for mut fault in check_job(self.peer, &back, false).await.failures().0 {
+        for fault in check_job(self.peer, &back, false).await.failures().0 {
             if !IGNORED_CHECKS.contains(&fault.code) {
-                fault.object = format!("failback job {}: {}", back.name, fault.object);
-                self.faults.push(fault);
+                let refusal = switch_refused(&self.spec.name, fault.one_line(), "", fault.fix.clone());
+                let detail = format!(
+                    "{} of the failback job {}, for which source and target are reversed",
+                    fault.code, back.name
+                );
+                self.faults.push(refusal.with_detail(detail));
             }
         }
     }

@@ -13,6 +13,7 @@ use peer_flow::patterns::compile_patterns;
 use peer_flow::sink::{OwnershipStore, Sink, SinkMeter, task_label};
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
 use peer_replication::ids::{Epoch, Seq, SourceEpoch};
+use peer_replication::job::backlog::RepeatedDamage;
 use peer_replication::ownership::{LostFence, delay_after};
 use peer_replication::scope::RestartPermission;
 use tokio::time::Instant;
@@ -265,6 +266,7 @@ async fn follow_sources<S: Sink>(
     stop: &CancellationToken,
 ) -> Result<(), FlowError> {
     let mut choice = SourceChoice::default();
+    let mut damage = RepeatedDamage::default();
     while !stop.is_cancelled() {
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,
@@ -319,6 +321,7 @@ async fn follow_sources<S: Sink>(
         if error.disposition() == Disposition::Fatal {
             return Err(error);
         }
+        damage.observe(error.diagnostic(), sink.progress().executed.gtids())?;
         warn!(job = %args.request.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
         meter.set_stalled(Some(peer.id.clone()), error.diagnostic());
         choice.failed(&peer, &error, sink.progress().seq != before);

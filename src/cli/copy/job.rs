@@ -175,7 +175,7 @@ impl JobChoice {
             .find(|check| check.finding.code == ErrorCode::TargetReachability)
         {
             return Err(CommandError::failed(Diagnostic {
-                fix: "check the URL of the target".into(),
+                fix: "correct the URL of the target".into(),
                 expected: String::new(),
                 ..unreached.finding.clone()
             }));

@@ -69,7 +69,7 @@ impl StoreError {
                 shown(path),
                 format!("cannot {operation}: {reason}"),
                 "a directory that this user can write to",
-                "correct the owner and mode of the directory, or set another `data_dir`",
+                "make sure that the directory exists, belongs to the user who runs peer, and has free space",
             ),
             Self::Write { path, reason } => Diagnostic::new(
                 ErrorCode::DataDirUnusable,

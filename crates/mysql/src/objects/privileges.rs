@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use peer_replication::check::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use peer_replication::cutover::{Inventory, ItemKind, UNLISTED};
-use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
@@ -117,13 +117,12 @@ impl<'a> MissingGrants<'a> {
         affected.map(|(code, _)| *code).collect()
     }
 
-    fn instructions(self, side: &str) -> Option<String> {
+    fn into_fix(self, side: Side) -> Action {
         let statement = |(scope, privileges): (String, Vec<&str>)| {
             let privileges = privileges.into_iter().unique().join(", ");
-            format!("GRANT {privileges} ON {scope} TO {};", self.grants.account())
+            Action::sql(format!("GRANT {privileges} ON {scope} TO {}", self.grants.account())).on(side)
         };
-        let statements = self.by_scope.into_iter().map(statement).join("\n");
-        (!statements.is_empty()).then(|| format!("on the {side}, run:\n{statements}"))
+        self.by_scope.into_iter().map(statement).collect()
     }
 }
 
@@ -166,10 +165,10 @@ impl CopyNeeds<'_> {
             }
         }
         let mut covered_checks = on_source.affected_checks(&SOURCE_CHECKS);
-        let mut instructions = Vec::from_iter(on_source.instructions("source"));
+        let mut fix = on_source.into_fix(Side::Source);
         if let Some(on_target) = on_target {
             covered_checks.extend(on_target.affected_checks(&TARGET_CHECKS));
-            instructions.extend(on_target.instructions("target"));
+            fix = fix.then(on_target.into_fix(Side::Target));
         }
         let found = if lacks_basics {
             "the accounts lack privileges that a complete copy needs"
@@ -177,7 +176,7 @@ impl CopyNeeds<'_> {
             "the source's account lacks the privileges to use the binary log"
         };
         Ok(Some(MissingPrivileges {
-            fault: Diagnostic::new(ErrorCode::MissingPrivilege, "privileges", found, "", instructions.join("\n")),
+            fault: Diagnostic::new(ErrorCode::MissingPrivilege, "privileges", found, "", fix),
             are_required: lacks_basics || self.needs_binlog,
             covered_checks,
         }))

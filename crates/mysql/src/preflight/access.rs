@@ -129,7 +129,7 @@ pub(crate) async fn check_version(side: &str, session: &mut Session) -> Result<D
 }
 
 fn unsupported(side: &str, version: &str) -> Diagnostic {
-    let fix = "upgrade the server; or replicate it to a server of a supported version, and point the job at that replica";
+    let fix = "upgrade the server";
     Check::new(ErrorCode::ServerVersion, &format!("version of {side}")).fail(version, SUPPORTED, fix)
 }
 

@@ -71,7 +71,11 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Diagnostic {
     let check = Check::new(ErrorCode::SameServer, "source and target");
     if source_uuid == target_uuid {
         let found = format!("the same server, {source_uuid}");
-        return check.fail(found, "two different servers", "correct one of the two endpoints in the job");
+        return check.fail(
+            found,
+            "two different servers",
+            Action::edit_job("correct the address of the source or the target"),
+        );
     }
     check.ok("two different servers")
 }
@@ -83,7 +87,11 @@ pub(crate) fn check_endpoints(spec: &JobSpec) -> Diagnostic {
     let check = Check::new(ErrorCode::SameServer, "endpoints of source and target");
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);
-        return check.fail(found, "two different servers", "correct one of the two endpoints in the job");
+        return check.fail(
+            found,
+            "two different servers",
+            Action::edit_job("correct the address of the source or the target"),
+        );
     }
     check.ok("two different addresses")
 }
@@ -213,7 +221,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Diagnostic {
         return check.fail(
             format!("{found}, where {} refer to the same table", list(&clashing)),
             "names that differ in more than letter case",
-            "use `to` in the table's entry to give one of the tables a different name on the target",
+            Action::edit_job("give one of the tables a different name on the target with `to`"),
         );
     }
     if here == there {

@@ -76,7 +76,7 @@ fn check_storage(engine: Option<String>) -> Option<Diagnostic> {
     Some(Check::new(ErrorCode::BinlogFormat, "binlog_storage_engine").fail(
         engine.filter(|engine| !engine.is_empty())?,
         "none, because peer reads only the traditional binary log format",
-        "restart the server without binlog_storage_engine, or point the job at a replica that does not set it",
+        "restart the server without binlog_storage_engine",
     ))
 }
 
@@ -155,7 +155,7 @@ fn gtid_finding(side: &str, features: &[&str], flavor: Flavor, form: PositionFor
     let check = Check::new(ErrorCode::GtidMode, &object);
     let (found, fix) = match form {
         PositionForm::Gtids => return check.ok("GTIDs"),
-        PositionForm::Domains => ("MariaDB's GTIDs", "remove that feature from the job".into()),
+        PositionForm::Domains => ("MariaDB's GTIDs", Action::edit_job("remove that feature from the job")),
         PositionForm::File => ("file and offset, without GTIDs", enable_gtids(flavor)),
     };
     if features.is_empty() {

@@ -159,7 +159,7 @@ pub(super) async fn check_start(
             Ok(vec![START.fail(
                 found,
                 format!("a position in {} to {}", name(files.first()), name(files.last())),
-                "choose a position from SHOW BINLOG EVENTS, or set start = \"snapshot\"",
+                Action::edit_job("set start = \"snapshot\""),
             )])
         }
     }
@@ -216,7 +216,7 @@ async fn check_set(session: &mut Session, set: &TransactionSet) -> Result<Diagno
         return Ok(START.fail(
             format!("the binary log for {purged} has been purged"),
             "a binary log with every transaction that is not on the target",
-            "set start = \"snapshot\", because the rows must be copied",
+            Action::edit_job("set start = \"snapshot\", because the rows must be copied"),
         ));
     }
     Ok(START.ok("the binary log has every transaction after that position"))

@@ -249,8 +249,7 @@ impl ScopeLookup {
             format!("table {name}"),
             "that the update needs the source's current definition of the table, and so would skip the table's backlog",
             "no gap, because the target keeps the rows that are inserted and deleted in the backlog",
-            Action::job_command("resync", &["--table", &name.to_string(), "--yes"])
-                .note("This skips the backlog. To keep its rows, use `peer revert` instead, and repeat the update when the job has caught up."),
+            Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up."),
         )))
     }
 

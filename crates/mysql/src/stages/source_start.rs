@@ -489,8 +489,8 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
             // Return a retryable error, so that the job keeps trying. This server may catch up, or another server may come back.
             return Err(Error::failover(
                 format!("{} lacks {} that the job has applied", session.address(), missing.describe()),
-                Action::manual("wait for that server to catch up")
-                    .note("If the transactions are lost for good, `peer resync` removes them from the target."),
+                Action::manual("wait until you are sure that these transactions will never arrive there")
+                    .then(Remedy::ResyncKeepingPosition),
             ));
         }
         // A server cannot catch up on transactions that it originated. If it lacks some, its binlog was reset or it was restored

@@ -15,7 +15,7 @@ use crate::apply::conflict::{OnConflict, RowCheck};
 use crate::check::finding::Check;
 use crate::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::{Diagnostic, Severity};
+use crate::diagnostic::{Action, Diagnostic, Severity};
 use crate::job::database::DatabaseSpec;
 use crate::job::spec::{JobSpec, StartPoint};
 use crate::scope::fan_in::{Overlap, RowSubset};
@@ -343,19 +343,16 @@ fn unguarded(spec: &JobSpec, rings: Vec<&Ring>) -> Diagnostic {
     };
     let other = &named[0].jobs[0];
     // DTLE's manual sets up two-way replication with two files, which need no special option there.
-    let for_dtle = match spec.imported {
-        Some(_) => {
-            "with DTLE files, use one file with TwoWaySync = true for both directions (docs/guides/dtle.md#two-way-jobs). Otherwise, "
-        }
-        None => "",
+    let fix = match spec.imported {
+        Some(_) => "use one DTLE file with TwoWaySync = true for both directions (docs/guides/dtle.md#two-way-jobs)".into(),
+        None => Action::manual("set loop = \"guard\" under [sink] in all of these jobs, and update them")
+            .note(format!("If the direction has changed, run `peer purge {other}` instead.")),
     };
     LOOPS.finding(
         severity,
         describe_rings(&spec.name.0, &named),
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
-        format!(
-            "{for_dtle}set loop = \"guard\" under [sink] in all of these jobs; if the direction has changed, run `peer purge {other}` instead"
-        ),
+        fix,
     )
 }
 

@@ -15,7 +15,7 @@ use crate::check::finding::Check;
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::job::spec::{JobSpec, SinkSpec};
-use crate::scope::fan_in::{ORIGIN_FIX, RowSubset, may_collide};
+use crate::scope::fan_in::{RowSubset, may_collide, separate_origins};
 use crate::scope::matcher::{Matcher, may_map_to};
 use crate::scope::pattern::TablePattern;
 use crate::scope::rule::SelectedTable;
@@ -256,7 +256,7 @@ fn collision_finding(severity: Severity, clashes: &[&OverlappingTable], visible:
         severity,
         found.join(", "),
         "only one job per target table, unless the keys that the jobs write cannot collide",
-        format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap"),
+        separate_origins(),
     ))
 }
 

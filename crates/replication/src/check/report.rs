@@ -304,7 +304,11 @@ impl Checks {
     /// suitable peer.
     pub fn refusals(&self) -> Diagnostics {
         let fails = |check: &&CheckLine| check.side != Side::Cluster && check.finding.severity == Severity::Fail;
-        Diagnostics(self.0.iter().filter(fails).map(|check| check.finding.clone()).collect())
+        let refusal = |check: &CheckLine| Diagnostic {
+            fix: check.finding.fix.clone().on(check.side),
+            ..check.finding.clone()
+        };
+        Diagnostics(self.0.iter().filter(fails).map(refusal).collect())
     }
 
     /// Returns all failures that prevent the job from running now, including failed cluster checks.

@@ -38,7 +38,6 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
             Some(fault) => Err(Diagnostic {
                 fix: fault
                     .fix
-                    .then_update()
                     .note("If the entry already fits the current table, use `peer resync`."),
                 ..fault
             }),

@@ -61,7 +61,7 @@ pub(crate) enum ActionStep {
     Update,
     /// A command line, quoted for a POSIX shell.
     Shell { line: String },
-    /// Repeats `peer copy` with additional options.
+    /// Repeats the failed command with additional options.
     Rerun { options: Vec<String> },
 }
 
@@ -205,7 +205,7 @@ impl Action {
         Self::of_steps([ActionStep::Shell { line: line.into() }])
     }
 
-    /// Repeats `peer copy` with additional options.
+    /// Repeats the failed command with additional options.
     pub fn rerun(options: &[&str]) -> Self {
         Self::of_steps([ActionStep::rerun(options)])
     }

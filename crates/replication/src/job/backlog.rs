@@ -3,10 +3,11 @@
 use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::ddl::policy::DdlPolicy;
-use crate::diagnostic::Remedy;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Diagnostic, Remedy};
 use crate::job::spec::JobSpec;
 use crate::scope::rule::TableRule;
+use crate::stream::TransactionSet;
 
 /// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
 /// other, it keeps its position, because an archive or Kafka needs the changes in between.
@@ -64,6 +65,37 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec,
     };
     // Only the statements in the backlog reveal where the values of a masked column have gone.
     is_obstacle && !spec.scope().has_masks() && is_replaceable(spec, tables)
+}
+
+/// Tells a corrupt binary log file from a faulty connection: only the file fails at the same place each time.
+#[derive(Debug, Default)]
+pub struct RepeatedDamage {
+    position: TransactionSet,
+    reads: u32,
+}
+
+impl RepeatedDamage {
+    const READS_MAX: u32 = 3;
+
+    /// Counts an error that has ended a stream after the job had applied `position`.
+    ///
+    /// # Errors
+    /// The log cannot be read beyond that position, so the job must stop.
+    pub fn observe(&mut self, error: Diagnostic, position: &TransactionSet) -> Result<(), Diagnostic> {
+        self.reads = match error.code {
+            ErrorCode::BrokenBinlogStream if self.position == *position => self.reads + 1,
+            ErrorCode::BrokenBinlogStream => 1,
+            _ => 0,
+        };
+        self.position.clone_from(position);
+        if self.reads < Self::READS_MAX {
+            return Ok(());
+        }
+        Err(Diagnostic {
+            fix: Remedy::Resync.into(),
+            ..error
+        })
+    }
 }
 
 /// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count

@@ -75,7 +75,7 @@ impl FenceRow {
 
     /// Wraps a sentence from [`Self::foreign_progress`]. Leaving the target to the other job loses nothing.
     pub fn foreign_progress_diagnostic(sentence: &str) -> Diagnostic {
-        let fix = Action::job_command("purge", &[])
+        let fix = Action::job_command("purge", &["--yes"])
             .note("This leaves the target to the other job; only a job that is submitted with --adopt takes it over.");
         Diagnostic::stating(ErrorCode::ForeignProgress, "target", sentence, fix)
     }

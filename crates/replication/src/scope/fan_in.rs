@@ -13,8 +13,8 @@ use peer_schema::filter::{Comparison, Expr};
 use peer_schema::table::{Constant, TableSchema, Transforms};
 use serde::{Deserialize, Serialize};
 
-use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Action, Diagnostic};
 use crate::scope::rule::SelectedTable;
 
 /// The maximum number of collisions to report. Merging a thousand tables would produce half a million colliding pairs,
@@ -46,6 +46,11 @@ pub struct RowSubset {
 
 /// The advice for tables whose keys may collide.
 pub const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shard = { from = \"schema\", origin = true } }";
+
+/// The fix for source tables whose keys may collide in one target table.
+pub fn separate_origins() -> Action {
+    Action::edit_job(ORIGIN_FIX).note("With disjoint keys, merge = true suffices.")
+}
 
 fn origin_of(transforms: &Transforms) -> BTreeMap<String, String> {
     let lowercase = |(name, value): (&str, &Constant)| (name.to_lowercase(), value.to_string().to_lowercase());
@@ -184,7 +189,7 @@ pub(crate) fn collisions(chosen: &mut [SelectedTable]) -> Vec<Diagnostic> {
                 format!("table {} on the target", one.to),
                 format!("two source tables, {} and {}", one.name, other.name),
                 "one source table per target table, because the keys of different source tables could collide",
-                format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap"),
+                separate_origins(),
             )),
         }
     }

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use peer_schema::sql::name::TableName;
 
-use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Action, Diagnostic};
 use crate::scope::allowed_schemas::AllowedSchemas;
 use crate::scope::selection::SYSTEM_SCHEMAS;
 
@@ -87,7 +87,7 @@ impl ProtectedSchemas {
             format!("table {table} on the target"),
             format!("schema `{}`, which belongs to the server or to peer", table.schema),
             "a table in a user schema",
-            "exclude the table with [[exclude]], or map it to a different schema with `to`",
+            Action::edit_job("map the table to another schema with `to`"),
         ))
     }
 }

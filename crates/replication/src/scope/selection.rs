@@ -13,7 +13,7 @@ use peer_schema::table::{Mask, RowKind, combined_masks};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::{Diagnostic, Diagnostics};
+use crate::diagnostic::{Action, Diagnostic, Diagnostics};
 use crate::scope::fan_in::collisions;
 use crate::scope::matcher::Matcher;
 use crate::scope::name_regex::NameRegex;
@@ -173,7 +173,7 @@ pub fn choose(
                 format!("tables {}", rule.which),
                 "no matching table on the source (excluded tables do not count)",
                 "at least one table",
-                "correct the names in [[tables]] and [[exclude]], or GRANT SELECT on the tables to the source account",
+                Action::edit_job("correct the names in [[tables]] and [[exclude]]"),
             ));
         }
     }

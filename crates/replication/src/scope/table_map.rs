@@ -10,8 +10,8 @@ use peer_schema::sql::name::{TableName, has_name, is_same_name};
 use peer_schema::table::target_table::definition;
 use peer_schema::table::{ColumnRole, MappedColumn, Mask, OnDelete, RowKind, TableMap, TableSchema, Transforms, combined_masks};
 
-use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
+use crate::diagnostic::{Action, Diagnostic};
 use crate::scope::masking::{ColumnMask, MaskKeys};
 use crate::scope::matcher::Matcher;
 use crate::scope::rule::{SelectedTable, TableRule};
@@ -314,7 +314,7 @@ fn transform_fault(table: &TableSchema, found: String, expected: &str) -> Diagno
         format!("columns of table {}", table.name),
         found,
         expected,
-        "correct `add`, `mask` or `on_delete` in the table's [[tables]] entry",
+        Action::edit_job("correct `add`, `mask` or `on_delete` in the table's [[tables]] entry"),
     )
 }
 
@@ -345,7 +345,7 @@ fn validate(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
             format!("`where` filter of table {}", table.name),
             reason,
             "a condition on the row's columns (see docs/guides/row-filters.md)",
-            "correct `where` in the table's [[tables]] entry",
+            Action::edit_job("correct `where` in the table's [[tables]] entry"),
         ));
     }
     if let Err(reason) = definition(table, Some(map)) {
@@ -377,8 +377,8 @@ fn check_disjoint(table: &TableSchema, columns: &[MappedColumn], chosen: &Select
                 table.name
             ),
             "a key column that distinguishes the source tables, because their rows could otherwise have the same key",
-            "restrict the range of a key column with `where`. If you know that the keys never overlap, set merge = true in each \
-             table's [[tables]] entry instead",
+            Action::edit_job("restrict the range of a key column with `where`")
+                .note("If the keys never overlap, merge = true suffices."),
         )
     };
     chosen.apart.iter().filter(is_loose).map(fault).collect()
@@ -399,7 +399,7 @@ fn mapping_fault(table: &TableSchema, found: String, expected: &str) -> Diagnost
         format!("columns of table {}", table.name),
         found,
         expected,
-        "correct `columns` and `to.columns` in the table's [[tables]] entry",
+        Action::edit_job("correct `columns` and `to.columns` in the table's [[tables]] entry"),
     )
 }
 

@@ -13,7 +13,7 @@ use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_replication::redactable;
 use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::scope::{ORIGIN_FIX, RowSubset, may_collide};
+use peer_replication::scope::{RowSubset, may_collide, separate_origins};
 use peer_replication::stream::Ddl;
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
@@ -241,7 +241,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
         format!("table {} on the target", target.name),
         format!("that {} is also replicated into this table", other.who),
         format!("rows from table {} only, because keys could collide", table.name),
-        Action::edit_job(format!("{ORIGIN_FIX}; merge = true suffices if the keys never overlap")),
+        separate_origins(),
     ))
 }
 
