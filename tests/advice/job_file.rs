@@ -132,7 +132,7 @@ fn peer1711_premature_update_of_an_archive_is_undone() {
 #[ignore = "needs MySQL"]
 fn peer1807_unavailable_start_is_replaced_by_a_copy() {
     let cluster = filled(orders());
-    let file = cluster.edited_file(&[("\"snapshot\"", "{ file = \"binlog.999999\", pos = 4 }")]);
+    let file = cluster.edited_file(&[("\"snapshot\"", "{ file = \"binlog.999999\", position = 4 }")]);
     refused(&cluster, &file, "PEER1807")
         .edit("set start = \"snapshot\"", cluster.file())
         .run(&cluster);

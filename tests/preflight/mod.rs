@@ -133,7 +133,6 @@ async fn all_missing_source_startup_options_are_reported() {
     for (id, severity) in [
         ("PEER1353", Severity::Fail),
         ("PEER1354", Severity::Fail),
-        ("PEER1361", Severity::Fail),
         ("PEER1812", Severity::Warn),
     ] {
         let found = findings

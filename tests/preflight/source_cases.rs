@@ -78,12 +78,6 @@ fn access(fixture: &CheckFixture) -> Vec<Case> {
             .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE, REPLICATION CLIENT")
             .fixed(ServerRole::Source),
-        case("an account that may not ask for the position", "PEER1361")
-            .setup(ServerRole::Source, &GRANTED)
-            .teardown(ServerRole::Source, &GONE)
-            .spec(as_user(fixture, "right"))
-            .fails("1227")
-            .fixed(ServerRole::Source),
         case("a table that the account may not read", "PEER1362")
             .setup(
                 ServerRole::Source,

@@ -15,14 +15,14 @@ use peer_replication::diagnostic::ErrorCode;
 /// The parts of a page, in this order.
 const SECTIONS: &[&str] = &["## Usual causes", "## What to do", "## Resulting state"];
 
-/// Longest page. Trades completeness for being read at night.
+/// Longest page, without its example. Trades completeness for being read at night.
 const PAGE_LINES_MAX: usize = 45;
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
+pub(super) fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
@@ -62,7 +62,7 @@ fn program() -> Vec<String> {
 }
 
 /// Each page's code and text.
-fn pages() -> BTreeMap<u16, String> {
+pub(super) fn pages() -> BTreeMap<u16, String> {
     let mut pages = BTreeMap::new();
     for entry in fs::read_dir(root().join("docs/errors")).unwrap() {
         let path = entry.unwrap().path();
@@ -77,11 +77,16 @@ fn pages() -> BTreeMap<u16, String> {
     pages
 }
 
+/// Whether the page begins with the output of its test.
+pub(super) fn has_example(page: &str) -> bool {
+    page.lines().nth(2) == Some("```text")
+}
+
 fn title(code: u16, page: &str) -> Option<&str> {
     page.lines().next()?.strip_prefix(&format!("# PEER{code}: "))
 }
 
-fn assert_none(rule: &str, breaches: &[String]) {
+pub(super) fn assert_none(rule: &str, breaches: &[String]) {
     assert!(breaches.is_empty(), "{rule}:\n  {}", breaches.join("\n  "));
 }
 
@@ -132,7 +137,11 @@ fn every_page_is_short_and_has_the_required_sections() {
         if headings != SECTIONS {
             breaches.push(format!("PEER{code}.md has the parts {headings:?}, expected {SECTIONS:?}"));
         }
-        let lines = page.lines().count();
+        let explanation = page
+            .split_once("\n```\n\n")
+            .filter(|_| has_example(&page))
+            .map_or(&*page, |(_, rest)| rest);
+        let lines = explanation.lines().count();
         if lines > PAGE_LINES_MAX {
             breaches.push(format!("PEER{code}.md has {lines} lines, expected at most {PAGE_LINES_MAX}"));
         }

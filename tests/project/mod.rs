@@ -3,5 +3,6 @@
 mod error_pages;
 mod nextest_config;
 mod reference;
+mod stopping_codes;
 mod test_servers;
 mod tidy;

@@ -25,10 +25,9 @@ const PROGRAM_KINDS: [ItemKind; 5] = [
 ];
 
 /// The checks of a job that report missing privileges, each with those privileges.
-const SOURCE_CHECKS: [(ErrorCode, &[&str]); 5] = [
+const SOURCE_CHECKS: [(ErrorCode, &[&str]); 4] = [
     (ErrorCode::SourcePrivileges, &BINLOG_PRIVILEGES),
     (ErrorCode::SourcePrivileges, &["XA_RECOVER_ADMIN"]),
-    (ErrorCode::BinlogPosition, &["REPLICATION CLIENT"]),
     (ErrorCode::JobsWritingToSource, &["SELECT"]),
     (ErrorCode::LockTablesPrivilege, &["LOCK TABLES"]),
 ];

@@ -155,7 +155,7 @@ pub(crate) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_
 
 /// Checks that the account can read the current binlog position.
 pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Diagnostic {
-    let check = Check::new(ErrorCode::BinlogPosition, "binlog position of the source");
+    let check = Check::new(ErrorCode::SourcePrivileges, "binlog position of the source");
     match binlog_end(session).await {
         Ok(end) => check.ok(format!("{}:{}", end.file, end.offset)),
         Err(error) => refused(check, &error, grant("REPLICATION CLIENT", "*.*", grants)),

@@ -22,7 +22,7 @@ mod standbys;
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
 use peer_replication::check::{CheckReport, CheckRequest, ClockReading, OnMissingTables, SourceFacts, TableFacts};
-use peer_replication::diagnostic::{Diagnostic, Severity};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode, Severity};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
@@ -159,7 +159,12 @@ async fn check_source_server(session: &mut Session, spec: &JobSpec, findings: &m
         findings.push(access::check_replication(&grants, &spec.source.endpoint, is_xa_used));
         let position = access::check_position(session, &grants).await;
         let has_binlog = position.severity == Severity::Ok;
-        findings.push(position);
+        let is_cause = |finding: &Diagnostic| {
+            finding.severity == Severity::Fail && matches!(finding.code, ErrorCode::BinlogDisabled | ErrorCode::SourcePrivileges)
+        };
+        if !findings.iter().any(is_cause) {
+            findings.push(position);
+        }
         if has_binlog {
             findings.extend(LogCoverage::read(session, spec.has_loop_guard()).await?.findings(spec));
         }

@@ -137,7 +137,6 @@ error_codes! {
     BinlogPartialJson = 1358,
     BinlogCommitOrder = 1359,
     SourcePrivileges = 1360,
-    BinlogPosition = 1361,
     SourceTable = 1362,
     TargetReadOnly = 1363,
     SameServer = 1365,
@@ -322,7 +321,6 @@ impl ErrorCode {
                 | Self::MissingPrivilege
                 | Self::DatabaseTlsFailed
                 | Self::SourcePrivileges
-                | Self::BinlogPosition
                 | Self::TargetReadOnly
                 | Self::TargetPrivileges
                 | Self::UnprovenServer

@@ -11,7 +11,7 @@ use crate::stream::TransactionSet;
 
 /// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
 /// other, it keeps its position, because an archive or Kafka needs the changes in between.
-const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
+const NEEDS_NEW_POSITION: [ErrorCode; 18] = [
     ErrorCode::InvalidTransform,
     ErrorCode::TargetPositionMoved,
     ErrorCode::UnreadableRow,
@@ -23,7 +23,6 @@ const NEEDS_NEW_POSITION: [ErrorCode; 19] = [
     ErrorCode::HistoryChanged,
     ErrorCode::ProgressLost,
     ErrorCode::StatementForbidden,
-    ErrorCode::BinlogPosition,
     ErrorCode::SourceTable,
     ErrorCode::RowTooLarge,
     ErrorCode::XaTooLarge,
