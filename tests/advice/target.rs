@@ -193,3 +193,15 @@ fn peer1325_schema_of_a_parent_table_is_allowed() {
         .follow("peer secret allow", || secret(&["allow", "target", "--schema", "parents"]))
         .run(&cluster);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer1321_index_with_the_same_name_is_renamed() {
+    let cluster = streaming(orders());
+    cluster.on_target(&["CREATE INDEX by_v ON {}.t (v(9))"]);
+    cluster.on_source(&["CREATE INDEX by_v ON {}.t (v(5), id)", INSERT]);
+    let rename = || cluster.on_target(&["ALTER TABLE {}.t RENAME INDEX by_v TO own"]);
+    PrintedFix::await_for(&cluster, "PEER1321")
+        .follow("rename the index `by_v`", rename)
+        .run(&cluster);
+}

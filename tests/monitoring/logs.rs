@@ -133,6 +133,7 @@ fn errors_with_values() -> Vec<Error> {
         Error::not_replicable(gtid(), value(), String::new(), String::new()),
         Error::DdlFailed {
             missing_table: None,
+            fix: "".into(),
             gtid: gtid(),
             statement: value(),
             reason: value(),

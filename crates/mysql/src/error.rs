@@ -154,6 +154,7 @@ pub enum Error {
         reason: Redactable,
         /// The job's table that the target lacks, if that is the reason.
         missing_table: Option<Box<TableName>>,
+        fix: Action,
     },
     /// The `on_ddl` setting requires an operator to decide on this schema change. No part of the change was applied.
     DdlWaits {
@@ -620,13 +621,17 @@ impl Error {
                 .with_detail(redactable!("the source has run `{}`", statement))
                 .with_transaction(gtid),
             Self::DdlFailed {
-                gtid, statement, reason, ..
+                gtid,
+                statement,
+                reason,
+                fix,
+                ..
             } => schema_change(
                 ErrorCode::DdlFailed,
                 gtid,
                 statement,
                 &redactable!("failed on the target: {}", reason),
-                "remove the cause of this error on the target",
+                fix.clone(),
             ),
             Self::DdlWaits { gtid, statement, kind } => schema_change(
                 ErrorCode::DdlPaused,

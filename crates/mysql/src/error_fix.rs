@@ -70,6 +70,20 @@ pub(crate) fn suggested_fix(code: u16, message: &Redactable, table: Option<&Tabl
     specific.unwrap_or_else(|| "remove the cause of this error on the server".into())
 }
 
+/// Returns the fix for a schema change of the source that the target has refused.
+pub(crate) fn schema_change_fix(code: u16, message: &Redactable) -> Action {
+    let named = name_in(message, server_message::first_quoted);
+    let rename = |kind: &str| redactable!("on the target, rename the {kind} `{}`, which is in the way", named).into();
+    match code {
+        1050 => rename("table"),
+        1060 => rename("column"),
+        1061 => rename("index"),
+        1062 => "on the target, delete the duplicate rows that the source does not have".into(),
+        1054 | 1072 | 1091 => redactable!("on the target, add `{}` to the table again, as it was on the source", named).into(),
+        _ => server_fix(code).unwrap_or_else(|| "make this change manually on the target, in a form that it accepts".into()),
+    }
+}
+
 fn name_in(message: &Redactable, extract: fn(&str) -> Option<&str>) -> Redactable {
     message.map(|message| extract(message).unwrap_or("…").to_owned())
 }

@@ -17,7 +17,7 @@ pub(crate) mod selector;
 pub(crate) mod table_map;
 
 pub use allowed_schemas::AllowedSchemas;
-pub use fan_in::{ORIGIN_FIX, RowSubset, may_collide};
+pub use fan_in::{ORIGIN_FIX, RowSubset, may_collide, separate_origins};
 pub use job_scope::{ALL_TABLES, JobScope, LOST_PROGRESS, NEW_POSITION, RestartPermission, ScopeEffect};
 pub use masking::MaskKeys;
 pub use name_regex::NameRegex;

@@ -90,6 +90,7 @@ pub(crate) struct SourceTransaction<'a> {
 impl SourceTransaction<'_> {
     /// Returns a placeholder for rows of the copy, which belong to no transaction.
     pub(crate) fn for_copy() -> Self {
+        const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,
         };

@@ -22,6 +22,7 @@ use peer_schema::table::TableSchema;
 use tracing::warn;
 
 use crate::error::Error;
+use crate::error_fix::schema_change_fix;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;
@@ -289,6 +290,7 @@ impl DdlRun {
                     statement: self.at.ddl.excerpt(),
                     reason: redactable!("error {code}: {}", message),
                     missing_table: missing_table.map(Box::new),
+                    fix: schema_change_fix(*code, message),
                 })
             }
             _ => outcome,

@@ -17,6 +17,7 @@ const WAITS_MAX: u32 = 6;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The position of a source whose binary log is ignored.
+pub(crate) const END_OF_NO_LOG: BinlogPosition = BinlogPosition {
     file: String::new(),
     offset: FIRST_EVENT,
 };
