@@ -26,4 +26,5 @@ mod security;
 mod support;
 mod transforms;
 mod transport;
+mod tutorials;
 mod verify;
