@@ -6,8 +6,10 @@
 mod cluster;
 mod copy;
 mod job_file;
+mod kafka;
 mod page_example;
 pub mod printed_fix;
+mod secrets;
 mod settings;
 mod source;
 mod target;

@@ -5,6 +5,7 @@ use std::process::Output;
 use itertools::Itertools;
 
 use super::{LIMIT, page_example, screen};
+use crate::support::accounts::PASSWORD;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 
@@ -81,7 +82,7 @@ impl PrintedFix {
         &self.lines
     }
 
-    /// Pastes each statement and each `peer` command.
+    /// Pastes each statement and each command. A password prompt is answered with that of the tests' accounts.
     pub fn paste(&self, cluster: &TestCluster) {
         let first = &self.lines[0];
         let needs_person = !is_command(first) && !first.starts_with("No action needed") && !first.starts_with("run the same");
@@ -91,6 +92,10 @@ impl PrintedFix {
                 cluster.on_source(&[line]);
             } else if line.ends_with("; -- on the target") {
                 cluster.run(&servers().target, &[line]);
+            } else if line.starts_with("kafka-") {
+                cluster.broker().run_tool(line);
+            } else if is_local_command(line) {
+                cluster.peers.any().run_in_shell(line, PASSWORD);
             } else if let Some(arguments) = line.strip_prefix("peer ") {
                 let words = shlex::split(arguments).expect(line);
                 let words = words.iter().map(|word| match word.as_str() {
@@ -118,5 +123,12 @@ impl PrintedFix {
 }
 
 fn is_command(line: &str) -> bool {
-    line.starts_with("peer ") || line.starts_with("kafka-") || line.contains("; -- on the ")
+    line.starts_with("peer ") || line.starts_with("kafka-") || is_local_command(line) || line.contains("; -- on the ")
+}
+
+/// Whether the command works on the files of a peer's machine.
+fn is_local_command(line: &str) -> bool {
+    ["peer secret ", "chmod ", "openssl rand "]
+        .iter()
+        .any(|program| line.starts_with(program))
 }

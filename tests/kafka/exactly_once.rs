@@ -9,6 +9,7 @@ use peer_kafka::client::{ClientError, KafkaProducer, ProducerSettings, ReadLimit
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::LIMIT;
@@ -230,7 +231,7 @@ fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (TestClust
 
 #[test]
 #[ignore = "needs Kafka"]
-fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
+fn peer1512_lost_transaction_marker_is_rewritten_or_stops_the_job() {
     const MARKER_BYTES: u64 = 78;
     let broker = Broker::own("markers");
     let (committed, _) = ended_transaction("committed", &broker, true);
@@ -257,9 +258,7 @@ fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
         cluster.job_command("resume");
     }
     committed.records("t", 1);
-    forgotten.run_kafka_commands(forgotten.await_error("PEER1512")["fix"].as_str().unwrap());
-    forgotten.job_command("restart");
-    forgotten.await_state("streaming");
+    PrintedFix::await_for(&forgotten, "PEER1512").recover(&forgotten);
     for cluster in [&aborted, &forgotten] {
         cluster.insert_rows(7, 7);
         assert_eq!(cluster.records("t", 1)[0].key["id"], 7);
@@ -345,23 +344,18 @@ fn p16_interrupted_keyless_copy_is_revoked_by_a_truncate() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn unsplittable_transaction_is_atomic() {
+fn peer1509_unsplittable_transaction_is_atomic() {
     let cluster = TestCluster::builder("whole").kafka(Broker::shared()).build();
     cluster.start_kafka_job(&format!(
         "transaction_timeout = \"3 s\"\nlarge_transactions = \"whole\"\n{SLOW_LINK}"
     ));
     cluster.insert_rows(1, 12_000);
-    cluster.await_error("PEER1509");
+    let fix = PrintedFix::await_for(&cluster, "PEER1509");
     assert!(cluster.read_topic("{}.{}.t").is_empty());
-    cluster
-        .try_cli(&[
-            "submit",
-            "--update",
-            &cluster.kafka_job_file("large_transactions = \"whole\""),
-        ])
-        .unwrap();
-    cluster.job_command("restart");
-    cluster.await_state("streaming");
+    let file = cluster.kafka_job_file(&format!(
+        "transaction_timeout = \"60 s\"\nlarge_transactions = \"whole\"\n{SLOW_LINK}"
+    ));
+    fix.edit("raise `transaction_timeout`", file).recover(&cluster);
     cluster.await_consumer_equal();
 }
 
@@ -524,12 +518,15 @@ fn deleted_topic_stops_the_job_until_its_table_is_removed() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn new_table_does_not_recreate_an_unrelated_deleted_topic() {
+fn peer1506_deleted_topic_is_recreated_only_by_the_operator() {
     let cluster = TestCluster::builder("unrelated").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 3);
     cluster.start_kafka_job("");
     delete_topic(&cluster, "{}.{}.t");
     cluster.on_source(&["CREATE TABLE {}.u (id INT PRIMARY KEY)"]);
-    cluster.await_error("PEER1506");
+    cluster.await_state("failed");
+    PrintedFix::await_for(&cluster, "PEER1506").recover(&cluster);
+    cluster.await_consumer_equal();
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::LIMIT;
@@ -48,17 +49,37 @@ fn refusal(cluster: &TestCluster, words: &[&str], code: &str) -> String {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn check_prints_sufficient_acls_and_topics() {
+fn peer1502_wrong_password_is_corrected() {
+    let mut cluster = TestCluster::builder("password").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 3);
+    with_login(&mut cluster, "user = \"peer\"\npassword = \"wrong\"");
+    refusal(&cluster, &["check", &cluster.kafka_job_file("")], "PEER1502");
+    cluster.cli(&["submit", &cluster.kafka_job_file(""), "--no-check"]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1502");
+    with_login(&mut cluster, "user = \"peer\"\npassword = \"secret\"");
+    fix.edit("enter the current password of `peer`", cluster.kafka_job_file(""))
+        .recover(&cluster);
+    cluster.await_consumer_equal();
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn peer1503_printed_acls_and_topics_are_sufficient() {
     let mut cluster = TestCluster::builder("rights").kafka(Broker::shared()).build();
     let sink = "topics.create = false\ndebezium.schema_changes = false\ncompression = \"gzip\"";
-    with_login(&mut cluster, "user = \"limited\"\npassword = \"wrong\"");
-    refusal(&cluster, &["check", &cluster.kafka_job_file(sink)], "PEER1502");
     with_login(&mut cluster, "user = \"limited\"\npassword = \"secret\"");
-    for code in ["PEER1503", "PEER1506"] {
-        cluster.run_kafka_commands(&refusal(&cluster, &["check", &cluster.kafka_job_file(sink)], code));
-    }
+    let file = cluster.kafka_job_file(sink);
     cluster.insert_rows(1, 3);
-    cluster.start_kafka_job(sink);
+    cluster.cli(&["submit", &file, "--no-check"]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1503");
+    let findings = refusal(&cluster, &["check", &file], "PEER1503");
+    let mut acls = fix.lines().iter().filter(|line| line.starts_with("kafka-acls"));
+    assert!(acls.all(|line| findings.contains(line)), "{findings}");
+    fix.paste(&cluster);
+    cluster.await_failure("PEER1506");
+    cluster.run_kafka_commands(&refusal(&cluster, &["check", &file], "PEER1506"));
+    cluster.job_command("restart");
+    cluster.await_state("streaming");
     cluster.try_cli(&["check", &cluster.kafka_job_file(sink)]).unwrap();
     cluster.insert_rows(4, 5);
     cluster.await_consumer_equal();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::summarize;
@@ -119,7 +120,7 @@ fn related_rows_stay_ordered_in_one_partition() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn oversized_row_blocks_its_transaction_until_a_policy_is_set() {
+fn peer1508_oversized_row_blocks_its_transaction_until_it_fits() {
     let cluster = TestCluster::builder("oversized").kafka(Broker::shared()).build();
     let small = "topics.config = { \"max.message.bytes\" = \"20000\" }\ncompression = \"none\"";
     cluster.start_kafka_job(small);
@@ -127,8 +128,14 @@ fn oversized_row_blocks_its_transaction_until_a_policy_is_set() {
         "INSERT INTO {}.t VALUES (1, 'a')",
         "INSERT INTO {}.t VALUES (2, 'b'), (3, REPEAT('c', 30000))",
     ]);
-    cluster.await_error("PEER1508");
+    let fix = PrintedFix::await_for(&cluster, "PEER1508");
     assert!(cluster.read_topic("{}.{}.t").iter().all(|record| record.key["id"] == 1));
+    fix.recover(&cluster);
+    cluster.await_consumer_equal();
+
+    // The alternative on the error's page.
+    cluster.on_source(&["INSERT INTO {}.t VALUES (4, REPEAT('d', 60000))"]);
+    cluster.await_error("PEER1508");
     cluster
         .try_cli(&[
             "submit",
@@ -138,8 +145,8 @@ fn oversized_row_blocks_its_transaction_until_a_policy_is_set() {
         .unwrap();
     cluster.job_command("restart");
     cluster.await_state("streaming");
-    let last = cluster.records("t", 3).remove(2);
-    assert_eq!(last.value["after"], json!({ "id": 3, "v": null }));
+    let last = cluster.records("t", 4).remove(3);
+    assert_eq!(last.value["after"], json!({ "id": 4, "v": null }));
     assert_eq!(last.headers, [("__peer.omitted".to_owned(), r#"["v"]"#.to_owned())]);
 }
 

@@ -1,5 +1,6 @@
 //! Each row is written with the definition that its table had then, although no server interprets the statements.
 
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::summarize;
@@ -15,7 +16,6 @@ fn rows_use_the_definition_at_their_log_position() {
         the_rows_of_a_dropped_table_are_published(&cluster);
         if server == servers().source {
             usual_migrations_need_no_metadata(&cluster);
-            an_unknown_definition_waits_for_an_operator(&cluster);
         }
     }
 }
@@ -76,17 +76,18 @@ fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
     assert_eq!(columns.collect::<Vec<_>>(), [2]);
 }
 
-fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
+#[test]
+#[ignore = "needs Kafka"]
+fn peer1510_unknown_definition_is_skipped_and_copied_again() {
+    let cluster = TestCluster::builder("unknown").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("debezium.truncates = true");
     cluster.run_while_paused(&[
         "ALTER TABLE {}.t CHANGE v x ENUM('a', '中') CHARSET latin1",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
-    let error = cluster.await_error("PEER1510");
+    let fix = PrintedFix::await_for(&cluster, "PEER1510");
     assert!(cluster.read_topic("{}.{}.t").is_empty());
-    let command = error["fix"].as_str().unwrap().split('`').nth(1).unwrap().replace("JOB", "{}");
-    cluster.try_cli(&command.split(' ').skip(1).collect::<Vec<_>>()).unwrap();
-    cluster.job_command("restart");
-    cluster.await_state("streaming");
+    fix.recover(&cluster);
     assert_eq!(summarize(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
 }
 

@@ -332,7 +332,7 @@ fn secret_bound_to_a_ca_accepts_only_renewals_for_its_host_name() {
 
     owner.set_secret("--password-file password");
     renew(&ca, "db.example");
-    owner.assert_refused(&check, "--server-ca FILE");
+    owner.assert_refused(&check, "peer secret trust src");
     owner.assert_refused("secret trust src --server-ca ca.pem", "--server-name");
     owner
         .run("secret trust src --server-ca ca.pem --server-name db.example")

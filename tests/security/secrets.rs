@@ -101,7 +101,7 @@ async fn unverified_server_does_not_get_the_password() {
         assert!(!received_password(&server), "TLS {has_tls}, {tls:?}: it heard the password");
         assert_eq!(refused.code(), "PEER2085", "{refused}");
         assert_eq!(
-            refused.fix().sentence().starts_with("certificate = \"sha256:"),
+            refused.fix().sentence().starts_with("set certificate = \"sha256:"),
             has_tls,
             "{}",
             refused.fix()
@@ -129,7 +129,7 @@ async fn tls_downgrade_is_refused() {
         let refused = Session::connect(&connector.database(&database))
             .await
             .expect_err("nobody is let in");
-        assert_eq!(refused.code(), "PEER2086", "{refused}");
+        assert_eq!(refused.code(), "PEER1310", "{refused}");
     }
 }
 
@@ -279,7 +279,7 @@ async fn p13_secret_is_sent_only_to_its_own_endpoint() {
 
     let key = peers.key_file().display().to_string();
     for (password, code) in [
-        ("{ secret = \"orders-src\" }".to_owned(), "PEER2083"),
+        ("{ secret = \"orders-src\" }".to_owned(), "PEER2082"),
         ("{ secret = \"../cluster\" }".to_owned(), "PEER1104"),
         (format!("{{ file = \"{key}\" }}"), "PEER1102"),
         ("{ env = \"HOME\" }".to_owned(), "PEER1102"),

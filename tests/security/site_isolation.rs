@@ -207,30 +207,6 @@ fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p13_read_only_secret_is_refused_for_a_target() {
-    let mut cluster = TestCluster::builder("readonly").tables(&["t"]).build();
-    let target = servers().target;
-    let (endpoint, certificate) = (
-        format!("127.0.0.1:{}", target.port),
-        format!("sha256:{}", target.certificate()),
-    );
-    let secret = [
-        ("PEER_SECRET_DST", accounts::PASSWORD),
-        ("PEER_SECRET_DST_FOR", &endpoint),
-        ("PEER_SECRET_DST_CERTIFICATE", &certificate),
-    ];
-    cluster.peers.add_with_env("one", "dc1", &secret);
-    cluster.cli(&["check", &cluster.file()]);
-    let login = format!("user = \"{}\"\npassword = {{ secret = \"dst\" }}\n", accounts::TARGET);
-    let refusal = cluster.refusal(&[
-        "submit",
-        &cluster.edited_file(&[(&accounts::login(target, accounts::TARGET), &login)]),
-    ]);
-    assert!(refusal.contains("peer secret allow dst --use write"), "{refusal}");
-}
-
-#[test]
-#[ignore = "needs MySQL"]
 fn pinned_secret_is_not_used_without_tls() {
     let mut cluster = TestCluster::builder("stripped").tables(&["t"]).build();
     let relay = RewritingProxy::slow(cluster.source.port, Duration::ZERO);

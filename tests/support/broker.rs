@@ -75,6 +75,19 @@ impl Broker {
         script([verb, self.folder.to_str().unwrap()].iter().chain(arguments))
     }
 
+    /// Runs a printed `kafka-NAME.sh` command, which must name this broker, against the listener that allows everything.
+    pub fn run_tool(&self, line: &str) {
+        let words = shlex::split(line).expect(line);
+        let mut listeners = (self.port..self.port + 4).map(|port| format!("127.0.0.1:{port}"));
+        assert!(
+            words[1] == "--bootstrap-server" && listeners.any(|address| address == words[2]),
+            "{line}"
+        );
+        let mut arguments = vec![words[0].trim_start_matches("kafka-").trim_end_matches(".sh")];
+        arguments.extend(words[3..].iter().map(String::as_str));
+        self.script("tool", &arguments);
+    }
+
     /// Sends KILL, STOP or CONT.
     pub fn signal(&self, signal: &str) {
         let pid = std::fs::read_to_string(self.folder.join("pid")).unwrap();

@@ -49,9 +49,7 @@ impl TestCluster {
             .skip(1)
             .map(|rest| rest.split([';', '"', '`']).next().unwrap());
         for command in commands.unique() {
-            let words: Vec<_> = command.split(' ').collect();
-            self.broker()
-                .script("tool", &[&[words[0].trim_end_matches(".sh")], &words[3..]].concat());
+            self.broker().run_tool(&format!("kafka-{command}"));
         }
     }
 

@@ -255,6 +255,16 @@ impl TestPeer {
         output.status.success().then_some(()).ok_or(error)
     }
 
+    /// Runs a shell command on this peer's machine, with `input` on its standard input. The command must succeed.
+    pub fn run_in_shell(&self, line: &str, input: &str) {
+        let script = format!(r#"peer() {{ "$0" "$@"; }}; printf %s "$1" | {line}"#);
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script]).arg(binary_under_test()).arg(input);
+        shell.env_clear().env("PATH", std::env::var_os("PATH").expect("PATH is set"));
+        let output = shell.env("PEER_DATA_DIR", self.data_dir()).output().expect("the shell runs");
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+
     pub fn run_file(&self) -> PathBuf {
         self.folder.join("data/run.json")
     }

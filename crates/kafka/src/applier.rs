@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
 use peer_flow::timer::ticker;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::LargeTransaction;
 use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
 use peer_replication::stream::{
     BinlogPosition, Chunk, CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Fingerprint, Item, Progress, ScopeChange,
     TransactionId, TransactionSet, TxnPart,
 };
+use peer_replication::text::format_time;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::{Instant, sleep_until};
@@ -49,7 +51,7 @@ pub(crate) struct KafkaApplier<'a> {
     owner: &'a mut FencedWriter,
     job: &'a ApplyJob,
     report: &'a SinkReporter,
-    publisher: Publisher,
+    publisher: Publisher<'a>,
     /// The reason why no row can be written, if any. The error is returned only when the first row arrives, because a change to
     /// the tables may fix the problem before any row arrives.
     deferred_error: Option<KafkaError>,
@@ -206,7 +208,7 @@ impl<'a> KafkaApplier<'a> {
             Item::Ddl(ddl) if !is_fresh && is_at_boundary => self.change_schema(*ddl).await,
             Item::Scope(change) if !is_fresh && is_at_boundary => self.change_scope(&change).await,
             Item::Reset { table } if !is_fresh && is_at_boundary => self.reset(table).await,
-            other => Err(KafkaError::OutOfOrder(other.kind())),
+            other => Err(KafkaError::out_of_order(other.kind())),
         }
     }
 
@@ -217,7 +219,7 @@ impl<'a> KafkaApplier<'a> {
                 0,
             ),
             Some(UnfinishedWork::Transaction { gtid, counts, bytes }) if gtid == part.gtid && !part.is_first => (counts, bytes),
-            _ => return Err(KafkaError::OutOfOrder("a part of a transaction")),
+            _ => return Err(KafkaError::out_of_order("a part of a transaction")),
         };
         if part.is_first && !part.is_last {
             self.commit_group().await?;
@@ -243,9 +245,9 @@ impl<'a> KafkaApplier<'a> {
     /// resumed, its committed changes are encoded and then discarded, so that the remaining records get the right sequence
     /// numbers.
     async fn send_changes(&mut self, part: &TxnPart, counts: &mut ChangeCounts) -> Result<u64, KafkaError> {
-        let in_transaction = |error| KafkaError::Row {
-            gtid: part.gtid.to_string(),
-            error,
+        let in_transaction = |diagnostic: Diagnostic| Diagnostic {
+            object: format!("transaction {}", part.gtid),
+            ..diagnostic.with_transaction(&part.gtid.to_string())
         };
         let mut source = RecordSource::from_transaction(part, now_us());
         let bytes_before = self.group.bytes;
@@ -298,7 +300,7 @@ impl<'a> KafkaApplier<'a> {
     async fn chunk(&mut self, chunk: &Chunk) -> Result<(), KafkaError> {
         self.close_group().await?;
         let progress = self.owner.progress();
-        let out_of_order = || KafkaError::OutOfOrder("a chunk");
+        let out_of_order = || KafkaError::out_of_order("a chunk");
         let table = progress.tables.get(chunk.table.0 as usize).ok_or_else(out_of_order)?;
         let mut copy = match self.unfinished.take() {
             None => progress
@@ -333,7 +335,7 @@ impl<'a> KafkaApplier<'a> {
         let row = table.and_then(|table| progress.copy.iter().find(|row| row.table == table.name && !row.is_done));
         let row = CopyRow {
             rows: 0,
-            ..row.cloned().ok_or(KafkaError::OutOfOrder("a reset"))?
+            ..row.cloned().ok_or_else(|| KafkaError::out_of_order("a reset"))?
         };
         let source = RecordSource::at(&progress.position, now_us());
         self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
@@ -385,7 +387,7 @@ impl<'a> KafkaApplier<'a> {
             .iter()
             .map(begun)
             .collect::<Option<_>>()
-            .ok_or(KafkaError::OutOfOrder("a start"))?;
+            .ok_or_else(|| KafkaError::out_of_order("a start"))?;
         first.scope = Some(Box::new(self.job.spec.scope()));
         self.begin_tables(first, |_| true).await
     }
@@ -422,16 +424,13 @@ impl<'a> KafkaApplier<'a> {
         self.close_group().await?;
         let is_skipped = self.job.skips.contains_key(&ddl.gtid.to_string());
         if let (Some(DdlResolution::Unknown(table)), false) = (&ddl.resolution, is_skipped) {
-            return Err(KafkaError::UnknownDefinition {
-                gtid: ddl.gtid.to_string(),
-                table: table.clone(),
-            });
+            return Err(unknown_definition(&ddl.gtid, table).into());
         }
         if is_skipped {
             ddl.skip_creation();
         }
         let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().selector())
-            .map_err(|mut faults| KafkaError::Rules(faults.swap_remove(0)))?;
+            .map_err(|mut faults| faults.swap_remove(0))?;
         let mut tables = next.tables.clone();
         let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
         tables.extend(self.owner.progress().tables.iter().filter(is_gone).cloned());
@@ -568,7 +567,13 @@ impl<'a> KafkaApplier<'a> {
             }
             _ => return Ok(()),
         };
-        Err(KafkaError::TooLong { what, limit })
+        let problem = format!(
+            "the write did not complete within the transaction timeout of {}",
+            format_time(limit)
+        );
+        let fix = Action::edit_job("raise `transaction_timeout` under [sink]")
+            .note("It must not exceed the brokers' `transaction.max.timeout.ms`.");
+        Err(KafkaError::refused(ErrorCode::KafkaTransactionTooLarge, what, &problem, fix))
     }
 
     async fn send(&mut self) -> Result<(), KafkaError> {
@@ -609,6 +614,20 @@ impl<'a> KafkaApplier<'a> {
             position: group.position.as_ref(),
         });
     }
+}
+
+fn unknown_definition(gtid: &TransactionId, table: &TableName) -> Diagnostic {
+    let problem = format!("the statement that alters {table} cannot be parsed, so the table's new columns are unknown");
+    let fix = Action::from(Remedy::Skip)
+        .note("The table is copied again; consumers receive no deletes for rows that were deleted in the meantime.");
+    Diagnostic::new(
+        ErrorCode::KafkaDdlResultUnknown,
+        format!("schema change {gtid}"),
+        problem,
+        "",
+        fix,
+    )
+    .with_transaction(&gtid.to_string())
 }
 
 fn ids_of(tables: &[TableSchema], is_wanted: impl Fn(&TableSchema) -> bool) -> Vec<SchemaId> {

@@ -90,7 +90,7 @@ impl ClusterCheck<'_> {
             &self.sink.records,
             &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),
         );
-        let encoder = self.note(encoder.map_err(KafkaError::from))?;
+        let encoder = self.note(encoder.map_err(|error| error.diagnostic(self.sink).into()))?;
         for (table, found, fix) in encoder.warnings() {
             self.warn(
                 ErrorCode::KafkaFormat,

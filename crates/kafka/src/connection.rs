@@ -7,13 +7,17 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use peer_flow::login::credentials::{Credentials, credentials_of};
 use peer_flow::login::secrets::SecretStore;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use peer_replication::job::kafka::{KafkaSink, SaslMechanism};
+use peer_replication::job::secret_advice::store_client_certificate;
 use peer_schema::stable_hash::hex256;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use crate::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
+use crate::client::error::ClientError;
 use crate::client::producer::ProducerSettings;
 use crate::error::KafkaError;
 
@@ -58,7 +62,10 @@ impl KafkaConnector {
                     Some(login(sink, credentials)?)
                 },
             };
-            Ok(KafkaClient::connect(settings).await?)
+            KafkaClient::connect(settings).await.map_err(|error| match error {
+                ClientError::ClientCertificate(problem) => login_refused(problem, store_client_certificate(sink)),
+                error => error.into(),
+            })
         })
     }
 }
@@ -80,17 +87,28 @@ fn credentials(secrets: &SecretStore, sink: &KafkaSink) -> Result<Credentials, K
     }
     let is_pinned_ca = sink.endpoint.tls_ca.is_some() && may_receive_password(&sink.endpoint, &credentials);
     if credentials.is_pinned() && !is_pinned_ca {
-        return Err(KafkaError::UnpinnedCa);
+        return Err(login_refused(
+            "the job's secret pins a CA, and the job does not verify the brokers with that CA",
+            Action::edit_job("set `ca` under [sink] to the pinned CA"),
+        ));
     }
     match sink.endpoint.certificate_secret() {
-        Some(name) if credentials.client_identity.is_none() => Err(KafkaError::NoClientCertificate(name.to_owned())),
+        Some(name) if credentials.client_identity.is_none() => Err(login_refused(
+            format!("secret `{name}` has no client certificate"),
+            store_client_certificate(sink),
+        )),
         _ => Ok(credentials),
     }
 }
 
 fn login(sink: &KafkaSink, credentials: Credentials) -> Result<SaslLogin, KafkaError> {
     let mechanism = match sink.sasl {
-        SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
+        SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => {
+            return Err(login_refused(
+                "SASL PLAIN would send a secret's password to brokers that this machine has not verified",
+                Action::edit_job("set sasl = \"scram-sha-512\" under [sink]"),
+            ));
+        }
         SaslMechanism::Plain => "PLAIN",
         SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
         SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
@@ -100,6 +118,10 @@ fn login(sink: &KafkaSink, credentials: Credentials) -> Result<SaslLogin, KafkaE
         user: sink.endpoint.user.clone(),
         password: credentials.password,
     })
+}
+
+fn login_refused(problem: impl Into<Redactable>, fix: Action) -> KafkaError {
+    Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", problem, "", fix).into()
 }
 
 /// Whether the password may be sent to this broker. A CA named in the job file is trusted only if the secret also pins that CA.

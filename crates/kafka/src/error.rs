@@ -2,24 +2,14 @@
 //!
 //! The next owner aborts any uncommitted records, and resumes from the progress in the meta topic.
 
-use std::time::Duration;
-
 use peer_flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
 use peer_replication::ownership::{FenceRow, LostFence};
-use peer_replication::text::format_time;
-use peer_schema::sql::name::TableName;
 
-use crate::client::error::ClientError;
-use crate::format::error::FormatError;
+use crate::client::error::{ClientError, RejectedSetting};
 use crate::state::fence::FenceRefusal;
-use crate::state::hanging::HangingTransaction;
 use crate::state::meta::CorruptMeta;
-
-const CLIENT_CERTIFICATE_FIX: &str = "on each machine that may run the sink, run `peer secret set NAME --for BROKER --use write \
-    --client-cert FILE --client-key FILE --no-password`, and set client_certificate = { secret = \"NAME\" } under [sink]. If the \
-    job has a `user`, omit --no-password, and name the secret in `password` instead";
 
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaError {
@@ -29,89 +19,42 @@ pub enum KafkaError {
     Secret(#[from] UnusableSecret),
     #[error(transparent)]
     FenceLost(LostFence),
-    /// The meta topic holds the progress of a different job with the same name.
-    #[error("{0}")]
-    ForeignProgress(String),
-    /// Connecting would send one of this machine's secrets to brokers that only the job file declares as trusted. No connection
-    /// was opened.
-    #[error("SASL PLAIN would send a secret's password to brokers that this machine has not verified")]
-    UnprovenBrokers,
-    #[error("the job's secret pins a CA, and the job does not verify the brokers with that CA")]
-    UnpinnedCa,
-    /// The secret that the job names as `client_certificate` has only a password.
-    #[error("secret `{0}` has no client certificate")]
-    NoClientCertificate(String),
-    /// A topic is missing or unsuitable. Nothing was written to it.
-    #[error("{found}")]
-    Topic {
-        name: String,
-        found: String,
-        /// The command or setting that fixes the topic.
-        fix: Action,
-    },
-    /// Progress that should be in the meta topic is missing. The job does not start over, because that would write every row
-    /// twice.
-    #[error("{0}")]
-    Meta(String),
-    /// A hanging transaction with an unknown outcome. The job cannot continue, because its next commit or abort marker in this
-    /// partition would also apply to the hanging transaction, possibly with the wrong outcome.
-    #[error(
-        "a finished transaction of the job is still open in this partition, and Kafka no longer knows whether it was \
-             committed"
-    )]
-    Hanging(HangingTransaction),
-    #[error(transparent)]
-    Format(#[from] FormatError),
-    #[error("{error}")]
-    Row { gtid: String, error: FormatError },
-    /// Work that cannot be committed in parts exceeds the transaction timeout.
-    #[error("the write did not complete within the transaction timeout of {}", format_time(*.limit))]
-    TooLong { what: String, limit: Duration },
-    /// The job stopped at a schema change whose statement could not be interpreted, so the table's new definition is unknown.
-    #[error("the statement that alters {table} cannot be parsed, so the table's new columns are unknown")]
-    UnknownDefinition {
-        /// The transaction of the schema change.
-        gtid: String,
-        table: TableName,
-    },
-    /// A table was renamed, and the rule for its new name does not match its columns.
-    #[error("{0}")]
-    Rules(Diagnostic),
-    #[error("the output is incomplete: {0}")]
-    Stdout(std::io::Error),
-    #[error("{0} came out of order")]
-    OutOfOrder(&'static str),
+    /// The job cannot continue until an operator acts.
+    #[error("{}", .0.one_line())]
+    Refused(#[from] Diagnostic),
 }
 
 impl KafkaError {
+    pub(crate) fn refused(code: ErrorCode, object: impl Into<String>, problem: &str, fix: impl Into<Action>) -> Self {
+        Self::Refused(Diagnostic::new(code, object, problem, "", fix))
+    }
+
+    pub(crate) fn out_of_order(item: &str) -> Self {
+        let problem = format!("{item} came out of order");
+        Self::refused(ErrorCode::MalformedPeerMessage, "stream of the job", &problem, BUG_ADVICE)
+    }
+
+    /// The meta topic belongs to another writer. `instruction` changes a setting that `peer submit --update` cannot change.
+    pub(crate) fn foreign_meta_topic(problem: &str, instruction: &str) -> Self {
+        let fix = Action::manual(instruction).note("To change this setting, an existing job must be purged and submitted again.");
+        Self::refused(ErrorCode::KafkaMetaTopic, "meta topic", problem, fix)
+    }
+
+    /// The job does not start over by itself, because that would write every row twice.
+    fn damaged_meta_topic(problem: &str) -> Self {
+        let fix = Action::manual("delete the meta topic, if it belongs to this job").then(Remedy::Resync);
+        Self::refused(ErrorCode::KafkaMetaTopic, "meta topic", problem, fix)
+    }
+
     pub fn diagnostic(&self) -> Diagnostic {
         match self {
             Self::Client(error) => {
-                let (code, fix) = advice(error); Diagnostic::new(code, "Kafka", error.message(), "", fix)
+                let (code, fix) = advice(error);
+                Diagnostic::new(code, "Kafka", error.message(), "", fix)
             }
             Self::Secret(error) => error.diagnostic(),
             Self::FenceLost(lost) => lost.diagnostic(),
-            Self::ForeignProgress(sentence) => FenceRow::foreign_progress_diagnostic(sentence),
-            Self::Stdout(_) => Diagnostic::new(ErrorCode::CopyFailed, "standard output", self.to_string(), "", "discard the output, and run the command again"),
-            Self::UnprovenBrokers => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", "use sasl = \"scram-sha-512\", or pass the SHA-256 fingerprint of the CA's certificate to `peer secret set` with \
-                 --certificate"),
-            Self::UnpinnedCa => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", "set `ca` under [sink] to the pinned CA, or pass the SHA-256 fingerprint of the job's CA to `peer secret set` with \
-                 --certificate"),
-            Self::NoClientCertificate(_) => Diagnostic::new(ErrorCode::KafkaLoginRefused, "Kafka", self.to_string(), "", CLIENT_CERTIFICATE_FIX),
-            Self::Topic { name, fix, .. } => Diagnostic::new(ErrorCode::KafkaTopic, format!("topic {name}"), self.to_string(), "", fix.clone()),
-            Self::Meta(_) => Diagnostic::new(ErrorCode::KafkaMetaTopic, "meta topic", self.to_string(), "", Action::manual("check `brokers` and `meta_topic`; if they are right, delete the damaged topic").then(Remedy::ResyncKeepingPosition)),
-            Self::Hanging(HangingTransaction {
-                topic,
-                partition,
-                start_offset,
-                ..
-            }) => Diagnostic::new(ErrorCode::KafkaHangingTransaction, format!("partition {partition} of topic {topic}"), self.to_string(), "", Action::shell(format!("kafka-transactions.sh --bootstrap-server BROKER abort --topic {topic} --partition {partition} --start-offset {start_offset}")).then(Remedy::ResyncKeepingPosition)),
-            Self::Format(error) => Diagnostic::new(ErrorCode::KafkaFormat, "records of the job", self.to_string(), "", error.fix()),
-            Self::Row { gtid, error } => Diagnostic::new(ErrorCode::KafkaFormat, format!("transaction {gtid}"), self.to_string(), "", error.fix()).with_transaction(gtid),
-            Self::TooLong { what, .. } => Diagnostic::new(ErrorCode::KafkaTransactionTooLarge, what, self.to_string(), "", Action::edit_job("raise `transaction_timeout` under [sink]")),
-            Self::UnknownDefinition { gtid, .. } => Diagnostic::new(ErrorCode::KafkaDdlResultUnknown, format!("schema change {gtid}"), self.to_string(), "", Action::from(Remedy::Skip).note("The table is copied again; consumers receive no deletes for rows that were deleted in the meantime.")).with_transaction(gtid),
-            Self::Rules(fault) => fault.clone(),
-            Self::OutOfOrder(_) => Diagnostic::new(ErrorCode::MalformedPeerMessage, "stream of the job", self.to_string(), "", BUG_ADVICE),
+            Self::Refused(diagnostic) => diagnostic.clone(),
         }
     }
 
@@ -121,24 +64,8 @@ impl KafkaError {
             Self::FenceLost(_) => Disposition::Superseded,
             Self::Client(ClientError::Unreachable(_)) => Disposition::Unavailable,
             Self::Client(ClientError::Fenced(_) | ClientError::Uncertain(_)) => Disposition::Retry,
-            _ => Disposition::Fatal,
+            Self::Client(_) | Self::Refused(_) => Disposition::Fatal,
         }
-    }
-
-    /// Returns whether fixing a login, a certificate or a permission resolves the error without a change to the job.
-    fn is_denied(&self) -> bool {
-        matches!(
-            self,
-            Self::UnprovenBrokers
-                | Self::UnpinnedCa
-                | Self::NoClientCertificate(_)
-                | Self::Client(
-                    ClientError::LoginRefused(_)
-                        | ClientError::Tls(_)
-                        | ClientError::ClientCertificate(_)
-                        | ClientError::Denied(_)
-                )
-        )
     }
 }
 
@@ -146,11 +73,24 @@ fn advice(error: &ClientError) -> (ErrorCode, Action) {
     match error {
         ClientError::Unreachable(_) => (
             ErrorCode::KafkaUnreachable,
-            "check `brokers`, `tls` and `user`, and that this peer can reach the brokers' `advertised.listeners`".into(),
+            Action::manual("start the brokers, and make their `advertised.listeners` reachable from this machine")
+                .note("The job's `brokers`, `tls` and `user` must match the listener."),
         ),
-        ClientError::LoginRefused(_) => (ErrorCode::KafkaLoginRefused, "check `user`, `password` and `sasl`".into()),
-        ClientError::Tls(_) => (ErrorCode::KafkaLoginRefused, "check `tls`, `ca` and the port".into()),
-        ClientError::ClientCertificate(_) => (ErrorCode::KafkaLoginRefused, CLIENT_CERTIFICATE_FIX.into()),
+        ClientError::LoginRefused(_) => (
+            ErrorCode::KafkaLoginRefused,
+            Action::manual("correct the password")
+                .then(Remedy::Password)
+                .note("`user` and `sasl` must also match the account."),
+        ),
+        ClientError::Tls(_) => (
+            ErrorCode::KafkaLoginRefused,
+            Action::edit_job("set `ca` under [sink] to the CA that signed the brokers' certificates")
+                .note("`brokers` must name TLS listeners, as in their certificates."),
+        ),
+        ClientError::ClientCertificate(_) => (
+            ErrorCode::KafkaLoginRefused,
+            "renew the client certificate of the job's secret".into(),
+        ),
         ClientError::Denied(_) => (
             ErrorCode::KafkaNotAuthorized,
             "run the commands that `peer grants` prints".into(),
@@ -159,25 +99,39 @@ fn advice(error: &ClientError) -> (ErrorCode, Action) {
             ErrorCode::KafkaOutcomeUnknown,
             Action::nothing("The request is retried. If this persists, check the brokers."),
         ),
+        ClientError::InvalidSetting(setting, _) => (ErrorCode::KafkaRejected, setting_fix(*setting)),
         ClientError::Refused(_) => (
             ErrorCode::KafkaRejected,
-            "change the job, topic or broker setting that the broker's error mentions".into(),
+            "change the Kafka setting that the broker's error mentions".into(),
         ),
     }
 }
 
+fn setting_fix(setting: RejectedSetting) -> Action {
+    Action::edit_job(match setting {
+        RejectedSetting::Replication => "set `replication` under [sink.topics] to at most the number of brokers",
+        RejectedSetting::TopicConfig => "remove the rejected key from `config` under [sink.topics]",
+        RejectedSetting::TransactionTimeout => {
+            "lower `transaction_timeout` under [sink] to the brokers' `transaction.max.timeout.ms`"
+        }
+    })
+}
+
 impl From<CorruptMeta> for KafkaError {
     fn from(error: CorruptMeta) -> Self {
-        Self::Meta(error.to_string())
+        Self::damaged_meta_topic(&error.to_string())
     }
 }
 
 impl From<FenceRefusal> for KafkaError {
     fn from(refusal: FenceRefusal) -> Self {
         match refusal {
-            FenceRefusal::Purged => Self::Meta("the job was purged from the topic".into()),
-            FenceRefusal::OtherJob(job) => Self::Meta(format!("the topic belongs to job `{job}`")),
-            FenceRefusal::Foreign(text) => Self::ForeignProgress(text),
+            FenceRefusal::Purged => Self::damaged_meta_topic("the job was purged from the topic"),
+            FenceRefusal::OtherJob(job) => Self::foreign_meta_topic(
+                &format!("the topic belongs to job `{job}`"),
+                "set `meta_topic` under [sink] to an unused name",
+            ),
+            FenceRefusal::Foreign(sentence) => FenceRow::foreign_progress_diagnostic(&sentence).into(),
             FenceRefusal::Superseded { seen, found } => Self::FenceLost(LostFence {
                 held: seen,
                 found: Some(found),
@@ -188,10 +142,11 @@ impl From<FenceRefusal> for KafkaError {
 
 impl From<KafkaError> for FlowError {
     fn from(error: KafkaError) -> Self {
+        let diagnostic = error.diagnostic();
         Self::Database(Box::new(DatabaseFailure {
-            diagnostic: error.diagnostic(),
+            is_denied: matches!(diagnostic.code, ErrorCode::KafkaLoginRefused | ErrorCode::KafkaNotAuthorized),
+            diagnostic,
             disposition: error.disposition(),
-            is_denied: error.is_denied(),
             cause: Box::new(error),
         }))
     }

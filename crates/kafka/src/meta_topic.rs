@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use peer_replication::job::kafka::KafkaSink;
+use peer_replication::diagnostic::{Action, ErrorCode, Remedy};
+use peer_replication::job::kafka::{KafkaSink, commands};
 use tracing::{info, warn};
 
 use crate::client::cluster::{KafkaClient, ReadLimit};
@@ -34,9 +35,10 @@ pub(crate) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaC
     match writer {
         // Refuse a changed transactional id, because a producer with the new id would not fence the topic's previous writer.
         Some((id, _)) if id != sink.transactional_id() && content.fence()?.is_some_and(|fence| !fence.is_purged()) => {
-            Err(KafkaError::Meta(format!(
-                "the topic was written with the transactional id `{id}`, but `transactional_id_prefix` gives a different id"
-            )))
+            let problem = format!("the topic was written with the transactional id `{id}`, which is not the job's");
+            let prefix = id.strip_suffix(&sink.meta_topic).unwrap_or_default();
+            let instruction = format!("set transactional_id_prefix = {prefix:?} under [sink]");
+            Err(KafkaError::foreign_meta_topic(&problem, &instruction))
         }
         _ => Ok(content),
     }
@@ -119,12 +121,23 @@ async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaConte
     let last = last.filter(|_| producer.has_epoch_per_transaction());
     let hanging = client.hanging_transactions(&topics, &producer).await?;
     if let Some(unknown) = hanging.iter().find(|each| !last.is_some_and(|last| each.is_part_of(last))) {
-        return Err(KafkaError::Hanging(unknown.clone()));
+        return Err(unknown_outcome(sink, unknown));
     }
     if let Some(last) = last.filter(|_| !hanging.is_empty()) {
         rewrite_markers(&mut producer, &hanging, last.is_committed).await?;
     }
     Ok(producer)
+}
+
+/// The job must stop, because its next marker in this partition would also end the hanging transaction, possibly with the wrong outcome.
+fn unknown_outcome(sink: &KafkaSink, hanging: &HangingTransaction) -> KafkaError {
+    let abort = commands::abort_transaction(sink, &hanging.topic, hanging.partition, hanging.start_offset);
+    KafkaError::refused(
+        ErrorCode::KafkaHangingTransaction,
+        format!("partition {} of topic {}", hanging.partition, hanging.topic),
+        "a finished transaction of the job is still open in this partition, and Kafka no longer knows whether it was committed",
+        Action::shell(abort).then(Remedy::ResyncKeepingPosition),
+    )
 }
 
 /// Writes the missing markers to these partitions with an empty transaction.

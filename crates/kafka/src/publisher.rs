@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::kafka::KafkaSink;
 use peer_schema::table::TableSchema;
 
@@ -22,7 +23,8 @@ use crate::topics::{self, RequiredTopic};
 const BATCH_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug)]
-pub(crate) struct Publisher {
+pub(crate) struct Publisher<'a> {
+    sink: &'a KafkaSink,
     encoder: Encoder,
     /// Name and partition count of each of the encoder's topics.
     topics: Vec<(Arc<str>, u32)>,
@@ -30,20 +32,21 @@ pub(crate) struct Publisher {
     records: Vec<Record>,
 }
 
-impl Publisher {
+impl<'a> Publisher<'a> {
     /// Creates a publisher for these source tables, and creates any of their topics that are missing. `SchemaId(n)` refers to the
     /// n-th table. `written` holds the partition counts of the topics that the job has already written to.
     pub(crate) async fn open(
         client: Option<&KafkaClient>,
-        sink: &KafkaSink,
+        sink: &'a KafkaSink,
         tables: &[TableSchema],
         written: &BTreeMap<String, u32>,
     ) -> Result<Self, KafkaError> {
         let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
-        let mut encoder = Encoder::new(&sink.records, &tables)?;
+        let mut encoder = Encoder::new(&sink.records, &tables).map_err(|error| error.diagnostic(sink))?;
         let Some(client) = client else {
             let topics = vec![(Arc::default(), 1); encoder.topics().len()];
             return Ok(Self {
+                sink,
                 encoder,
                 topics,
                 records: Vec::new(),
@@ -57,6 +60,7 @@ impl Publisher {
             topics.push((encoder.topics()[at].name.as_str().into(), facts.partitions.max(1)));
         }
         Ok(Self {
+            sink,
             encoder,
             topics,
             records: Vec::new(),
@@ -74,8 +78,8 @@ impl Publisher {
     pub(crate) fn encode(
         &mut self,
         encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
-    ) -> Result<(), FormatError> {
-        encode(&mut self.encoder, &mut self.records)
+    ) -> Result<(), Diagnostic> {
+        encode(&mut self.encoder, &mut self.records).map_err(|error| error.diagnostic(self.sink))
     }
 
     pub(crate) fn discard(&mut self) {

@@ -1,8 +1,10 @@
 //! Where records go: to the job's transactional producer, or as lines to standard output for `peer copy SOURCE -`.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use peer_replication::diagnostic::ErrorCode;
 use tokio::io::{AsyncWriteExt, BufWriter, Stdout};
 
 use crate::client::producer::KafkaProducer;
@@ -42,8 +44,8 @@ impl RecordWriter {
             (Self::Stdout { .. }, None) => {}
             (Self::Stdout { lines, is_open }, Some(value)) => {
                 *is_open = true;
-                lines.write_all(&value).await.map_err(KafkaError::Stdout)?;
-                lines.write_u8(b'\n').await.map_err(KafkaError::Stdout)?;
+                lines.write_all(&value).await.map_err(incomplete_output)?;
+                lines.write_u8(b'\n').await.map_err(incomplete_output)?;
             }
         }
         Ok(())
@@ -60,7 +62,7 @@ impl RecordWriter {
             }
             Self::Stdout { lines, is_open } => {
                 *is_open = false;
-                lines.flush().await.map_err(KafkaError::Stdout)
+                lines.flush().await.map_err(incomplete_output)
             }
         }
     }
@@ -73,10 +75,8 @@ impl RecordWriter {
         match self {
             Self::Kafka(producer) => Ok(producer.abort().await?),
             Self::Stdout { lines, .. } => {
-                lines.flush().await.map_err(KafkaError::Stdout)?;
-                Err(KafkaError::Stdout(std::io::Error::other(
-                    "the stream ended in the middle of a transaction or table",
-                )))
+                lines.flush().await.map_err(incomplete_output)?;
+                Err(incomplete_output("the stream ended in the middle of a transaction or table"))
             }
         }
     }
@@ -87,4 +87,9 @@ impl RecordWriter {
             Self::Stdout { is_open, .. } => *is_open,
         }
     }
+}
+
+fn incomplete_output(reason: impl Display) -> KafkaError {
+    let problem = format!("the output is incomplete: {reason}");
+    KafkaError::refused(ErrorCode::CopyFailed, "standard output", &problem, "discard the output")
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::diagnostic::{Action, Remedy};
+use peer_replication::diagnostic::{Action, ErrorCode, Remedy};
 use peer_replication::job::kafka::{KafkaSink, MESSAGE_BYTES_DEFAULT, commands};
 use tracing::warn;
 
@@ -71,11 +71,10 @@ impl<'a> RequiredTopic<'a> {
     fn compare(&self, found: Option<&TopicFacts>, partitions: u32) -> Result<(), KafkaError> {
         let Some(found) = found else {
             let create = commands::create_topic(self.sink, self.name(), Some(partitions), &self.spec().config);
-            return Err(KafkaError::Topic {
-                name: self.name().to_owned(),
-                found: "the topic was deleted, along with the records that the job had written".into(),
-                fix: Action::shell(create).then(Remedy::ResyncKeepingPosition),
-            });
+            return Err(self.unsuitable(
+                "the topic was deleted, along with the records that the job had written",
+                Action::shell(create).then(Remedy::ResyncKeepingPosition),
+            ));
         };
         if found.partitions != partitions {
             warn!(
@@ -97,6 +96,8 @@ impl<'a> RequiredTopic<'a> {
         } = self.spec();
         let would_be_compacted = config.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let is_compacted = found.map_or(would_be_compacted, |found| found.is_compacted);
+        let batch_bytes = self.sink.message_bytes().min(MESSAGE_BYTES_DEFAULT);
+        let alter = |setting: &str| Action::shell(commands::alter_topic(self.sink, &name, setting));
         let (problem, fix) = match self.used {
             Some(_) if name == self.sink.meta_topic => (
                 "the topic would hold both change records and the job's progress",
@@ -104,17 +105,22 @@ impl<'a> RequiredTopic<'a> {
             ),
             Some(used) if used.has_keyless_records && is_compacted => (
                 "the topic is compacted, but would receive records without a key",
-                "set cleanup.policy=delete on the topic, or add a key to the table; a TRUNCATE record never has a key".into(),
+                match found {
+                    Some(_) => alter("cleanup.policy=delete")
+                        .note("Kafka then deletes records that are older than the topic's retention."),
+                    None => Action::edit_job("remove \"cleanup.policy\" from `config` under [sink.topics]"),
+                },
             ),
-            None if found.is_some_and(|found| found.deletes_old_records || !is_compacted || found.partitions != 1) => (
-                "the meta topic has several partitions or deletes old records",
-                "give the topic one partition and cleanup.policy=compact, or choose another `meta_topic`".into(),
+            None if found.is_some_and(|found| found.partitions != 1) => {
+                ("the meta topic has several partitions", "choose another `meta_topic`".into())
+            }
+            None if found.is_some_and(|found| found.deletes_old_records || !is_compacted) => (
+                "the meta topic deletes old records",
+                Action::manual("check that only this job uses the topic").then(alter("cleanup.policy=compact")),
             ),
-            _ if found.is_some_and(|found| found.record_bytes_max < self.sink.message_bytes().min(MESSAGE_BYTES_DEFAULT)) => (
+            _ if found.is_some_and(|found| found.record_bytes_max < batch_bytes) => (
                 "the topic's max.message.bytes is smaller than the job's batches",
-                "raise the topic's limit, or set \"max.message.bytes\" to the topic's value in `config` under \
-                 [sink.topics]"
-                    .into(),
+                alter(&format!("max.message.bytes={batch_bytes}")),
             ),
             _ if found.is_none() && !self.sink.topics.create => (
                 "the topic does not exist, and the job has create = false",
@@ -122,11 +128,11 @@ impl<'a> RequiredTopic<'a> {
             ),
             _ => return Ok(()),
         };
-        Err(KafkaError::Topic {
-            name,
-            found: problem.to_owned(),
-            fix,
-        })
+        Err(self.unsuitable(problem, fix))
+    }
+
+    fn unsuitable(&self, problem: &str, fix: Action) -> KafkaError {
+        KafkaError::refused(ErrorCode::KafkaTopic, format!("topic {}", self.name()), problem, fix)
     }
 }
 

@@ -63,10 +63,7 @@ pub enum Error {
         /// `host:port`.
         address: String,
         reason: String,
-    },
-    TlsNotOffered {
-        /// `host:port`.
-        address: String,
+        fix: Action,
     },
     /// The server offered TLS to this process before and no longer does: an attacker may have stripped the offer.
     TlsWithdrawn {
@@ -401,7 +398,6 @@ impl Error {
             Self::InTransaction { error, .. } => error.disposition(),
             Self::FenceLost { .. } | Self::FencedOut { .. } => Disposition::Superseded,
             Self::Tls { .. }
-            | Self::TlsNotOffered { .. }
             | Self::Unexpected { .. }
             | Self::RowMismatch { .. }
             | Self::Unsuitable(_)
@@ -518,23 +514,17 @@ impl Error {
                     .with_detail(format!("in transaction {gtid} on the source"))
                     .with_transaction(gtid),
             },
-            Self::Tls { address, reason } => of_server(
+            Self::Tls { address, reason, fix } => of_server(
                 ErrorCode::DatabaseTlsFailed,
                 address,
                 format!("cannot establish a TLS connection to `{address}` as configured: {reason}"),
-                "check the server's certificate, and that its `tls_version` includes TLS 1.2, which MySQL supports as of 5.7.28",
-            ),
-            Self::TlsNotOffered { address } => of_server(
-                ErrorCode::DatabaseTlsFailed,
-                address,
-                format!("cannot establish a TLS connection to `{address}` as configured: the server does not offer TLS"),
-                "enable TLS on the server",
+                fix.clone(),
             ),
             Self::TlsWithdrawn { address } => of_server(
-                ErrorCode::TlsWithdrawn,
+                ErrorCode::DatabaseTlsFailed,
                 address,
                 format!("`{address}` no longer offers TLS, although it did before"),
-                "restore the server's certificates",
+                "enable TLS on the server again",
             )
             .with_detail("peer did not connect, because the traffic would be unencrypted"),
             Self::PinMismatch {

@@ -39,14 +39,11 @@ pub(crate) fn store_plainly(column: &Redactable, table: &str) -> Action {
 /// Returns the action that pins a server's certificate. `secret` names the secret that the job logs in with.
 pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action {
     match (certificate, secret) {
-        (Some(digits), Some(secret)) => Action::manual(format!(
-            "check that sha256:{digits} is the fingerprint that {PRINT_FINGERPRINT}"
-        ))
-        .then(Action::shell(format!("peer secret trust {secret}")))
-        .note("Repeat it wherever the secret exists; --server-ca FILE also accepts renewals."),
-        (Some(digits), None) => Action::manual(format!(
-            "certificate = \"sha256:{digits}\"\nFirst check that this is the fingerprint that {PRINT_FINGERPRINT}. Then add the \
-             line next to `host` in the job"
+        (Some(digits), Some(secret)) => Action::manual(format!("check that sha256:{digits} is what {PRINT_FINGERPRINT}"))
+            .then(Action::shell(format!("peer secret trust {secret}")))
+            .note("Trust it on each machine that has the secret."),
+        (Some(digits), None) => Action::edit_job(format!(
+            "set certificate = \"sha256:{digits}\" next to `host`, if that is what {PRINT_FINGERPRINT}"
         )),
         (None, _) => "enable TLS on the server, and do not connect with tls = \"disabled\"".into(),
     }

@@ -195,8 +195,7 @@ fn require_issuer(spec: &DatabaseSpec, ca: &TrustedCa, chain: &[CertificateDer<'
             format!("database {}:{}", spec.host, spec.port),
             format!("the server has no valid certificate for `{name}` from the secret's CA: {reason}"),
             "",
-            "renew the server's certificate; if its CA or its name has changed, run `peer secret trust NAME --server-ca FILE \
-             --server-name HOST`",
+            format!("install a certificate for `{name}` from that CA on the server"),
         ))
     })
 }

@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 use crate::source::binlog::dump_feed::{FeedError, server_error};
+use crate::tls::handshake_error;
 
 /// Maximum size of a received packet. Login packets have a few hundred bytes, and error messages slightly more.
 const PACKET_BYTES_MAX: usize = 1 << 20;
@@ -43,17 +44,13 @@ impl PacketSocket {
 
     /// Switches to TLS, and returns the server's certificate followed by its intermediates.
     pub(crate) async fn secure(&mut self, client: Arc<ClientConfig>, host: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-        let no_tls = |reason: String| Error::Tls {
-            address: self.address.clone(),
-            reason,
-        };
         // Some addresses, such as `127.1`, are not valid TLS server names. Use a placeholder, which fails any host name
         // check.
         let nameless = || ServerName::try_from("address.invalid").expect("a name");
         let name = ServerName::try_from(host.to_owned()).unwrap_or_else(|_| nameless());
         let plain = std::mem::replace(&mut self.socket, Box::new(tokio::io::empty()));
         let secure = TlsConnector::from(client).connect(name, plain).await;
-        let secure = secure.map_err(|error| no_tls(error.to_string()))?;
+        let secure = secure.map_err(|error| handshake_error(&self.address, &error))?;
         let chain = secure.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         self.socket = Box::new(secure);
         Ok(chain)

@@ -8,14 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck};
+use peer_flow::login::{CertificatePolicy, CertificateVerifier, NameCheck, UnpinnedCertificate};
+use peer_replication::diagnostic::Action;
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use rustls::client::danger::ServerCertVerifier;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use crate::error::Error;
+use crate::error_fix::pin_fix;
+
+const SET_CA: &str = "set `ca` to the PEM certificate of the CA that signed the server's certificate";
 
 /// The address of each server that has offered TLS to this peer. It grows by one entry per database that a job uses. Clones share
 /// the entries.
@@ -36,7 +40,11 @@ impl TlsOffers {
             }
             TlsMode::Preferred if !offered.contains(&address) => Ok(false),
             TlsMode::Preferred => Err(Error::TlsWithdrawn { address }),
-            _ => Err(Error::TlsNotOffered { address }),
+            _ => Err(Error::Tls {
+                address,
+                reason: "the server does not offer TLS".to_owned(),
+                fix: "enable TLS on the server".into(),
+            }),
         }
     }
 }
@@ -54,12 +62,13 @@ pub(crate) fn verify_issuer(chain: &[CertificateDer<'_>], roots: RootCertStore, 
 
 /// Builds the TLS client configuration. `identity` is a client certificate with its private key, as PEM.
 pub(crate) fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<ClientConfig>, Error> {
-    let impossible = |reason: String| Error::Tls {
+    let impossible = |reason: String, fix: Action| Error::Tls {
         address: format!("{}:{}", spec.host, spec.port),
         reason,
+        fix,
     };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let roots = || roots(spec.tls_ca.as_deref()).map_err(impossible);
+    let roots = || roots(spec.tls_ca.as_deref()).map_err(|reason| impossible(reason, Action::edit_job(SET_CA)));
     let policy = match (&spec.tls_certificate, spec.tls) {
         (Some(pinned), _) => CertificatePolicy::Pinned(pinned.clone()),
         (None, TlsMode::Disabled | TlsMode::Preferred | TlsMode::Required) => CertificatePolicy::Any,
@@ -68,13 +77,18 @@ pub(crate) fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<
     };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .map_err(|error| impossible(error.to_string()))?
+        .map_err(|error| impossible(error.to_string(), "report this as a bug".into()))?
         .dangerous()
         .with_custom_certificate_verifier(CertificateVerifier::new(policy, None));
     let Some(pem) = identity.map(str::as_bytes) else {
         return Ok(Arc::new(config.with_no_client_auth()));
     };
-    let unusable = |error: &dyn std::fmt::Display| impossible(format!("the client certificate cannot be used: {error}"));
+    let unusable = |error: &dyn std::fmt::Display| {
+        impossible(
+            format!("the client certificate cannot be used: {error}"),
+            "give the secret a client certificate and its matching key, in PEM format".into(),
+        )
+    };
     let chain = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .map_err(|error| unusable(&error))?;
@@ -83,6 +97,29 @@ pub(crate) fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<
         .with_client_auth_cert(chain, key)
         .map(Arc::new)
         .map_err(|error| unusable(&error))
+}
+
+/// Explains why the TLS handshake with `address` has failed.
+pub(crate) fn handshake_error(address: &str, error: &std::io::Error) -> Error {
+    let failed = |reason: String, fix: Action| Error::Tls {
+        address: address.to_owned(),
+        reason,
+        fix,
+    };
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    if let Some(rustls::Error::Other(other)) = cause
+        && let Some(unpinned) = other.0.downcast_ref::<UnpinnedCertificate>()
+    {
+        return failed(unpinned.to_string(), pin_fix(Some(&unpinned.fingerprint), None));
+    }
+    let fix = match cause {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            Action::edit_job(SET_CA)
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => "install a current certificate for this host name on the server".into(),
+        _ => "add TLS 1.2, which MySQL supports as of 5.7.28, to the server's `tls_version`".into(),
+    };
+    failed(error.to_string(), fix)
 }
 
 fn roots(pem: Option<&str>) -> Result<RootCertStore, String> {

@@ -8,7 +8,7 @@ use peer_cluster::access::Role;
 use peer_cluster::placement::PEERS_TO_ASK_MAX;
 use peer_replication::check::{CheckPart, CheckRequest};
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
-use peer_replication::job::database::{GROUP_PREFIX, Secret, address};
+use peer_replication::job::secret_advice::missing_secret;
 use peer_replication::job::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
@@ -57,33 +57,22 @@ async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<
 
 /// Returns `None` for the key of a mask that has no similar name. The check of the source refuses it, and says how to create one.
 fn refusal(spec: &JobSpec, task: Task, name: &str, similar: Option<&str>) -> Option<Diagnostic> {
-    let database = spec.database(task);
-    let is_login = matches!(&database.password, Secret::Named(login) if login == name);
-    let (side, option, is_one_server) = match task {
-        Task::Source => ("source", "", spec.source.standbys.is_empty()),
-        Task::Sink => ("target", " --use write", spec.sink.as_mysql().is_some()),
-    };
+    let missing = missing_secret(spec, task, name);
+    let is_login = missing.code == ErrorCode::SecretMissing;
     let fix = match similar {
-        Some(similar) => format!("did you mean `{similar}`?"),
-        None if !is_login => return None,
-        None if !is_one_server || database.host.starts_with(GROUP_PREFIX) => {
-            format!("on a peer near the {side}, run `peer secret set {name}{option}` with --for HOST:PORT for each server")
-        }
-        None => format!(
-            "on a peer near the {side}, run `peer secret set {name} --for {}{option}`",
-            address(database)
-        ),
+        Some(similar) => format!("did you mean `{similar}`?").into(),
+        None if is_login => missing.fix,
+        None => return None,
     };
     let expected = if is_login {
         "an existing secret, or --allow-missing if it is set later"
     } else {
         "an existing secret"
     };
-    let object = format!("secret `{name}` for the {side}");
     Some(Diagnostic::new(
         ErrorCode::SecretMissing,
-        object,
-        "no peer has this secret",
+        missing.object,
+        missing.found,
         expected,
         fix,
     ))

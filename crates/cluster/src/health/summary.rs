@@ -2,7 +2,8 @@
 
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::advice::{Situation, Standstill, advise};
-use peer_replication::job::{ErrorReport, JobSpec, SinkPhase};
+use peer_replication::job::secret_advice::missing_secret;
+use peer_replication::job::{ErrorReport, JobSpec, SinkPhase, Task};
 use peer_replication::stream::retention::BinlogReport;
 use serde::{Deserialize, Serialize};
 
@@ -168,6 +169,18 @@ impl<'a> JobSummary<'a> {
     pub fn fatal_error(&self) -> Option<&'a ErrorReport> {
         let mut holds = self.record.holds.values().rev();
         holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
+    }
+
+    /// Describes a secret that the job names, and that every peer is known to lack.
+    pub fn missing_secret(&self) -> Option<Diagnostic> {
+        let spec = self.spec.as_ref()?;
+        let lacks = |member: &Member, name: &str| member.secrets.as_ref().is_some_and(|held| !held.contains(name));
+        [Task::Source, Task::Sink].into_iter().find_map(|task| {
+            let name = spec
+                .secret_names(task)
+                .find(|name| self.roster.iter().all(|member| lacks(member, name)))?;
+            Some(missing_secret(spec, task, name))
+        })
     }
 
     /// Completes the action of a diagnostic with the commands that fit the job's holds.

@@ -7,4 +7,4 @@ mod server_trust;
 mod verifier;
 
 pub use server_trust::{ServerTrust, SocketLogin, TrustedCa};
-pub use verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
+pub use verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME, UnpinnedCertificate};

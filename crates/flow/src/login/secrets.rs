@@ -11,9 +11,11 @@ use std::io::{Read, Write};
 use std::net::Ipv6Addr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::slice;
 
 use itertools::Itertools;
-use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::job::secret_advice::create_mask_key;
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretInventory, SecretPolicy, SecretUse};
 use rustls::RootCertStore;
@@ -92,16 +94,15 @@ pub enum SecretError {
     },
     /// A file or folder is invalid, or other users can read or change it.
     #[error("cannot use `{}`: {reason}", .path.display())]
-    Unusable { path: PathBuf, reason: String, fix: String },
+    Unusable { path: PathBuf, reason: String, fix: Action },
 }
 
 impl SecretError {
     /// Stable number of this kind of error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Missing { .. } => ErrorCode::SecretMissing,
+            Self::Missing { .. } | Self::NotFor { .. } => ErrorCode::SecretMissing,
             Self::NoMaskKey { .. } => ErrorCode::MaskKeyUnusable,
-            Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
             Self::Forbidden { .. } | Self::OtherSocketUser { .. } => ErrorCode::SecretUseForbidden,
         }
@@ -115,35 +116,28 @@ impl SecretError {
         }
     }
 
-    pub fn fix(&self) -> String {
+    pub fn fix(&self) -> Action {
+        let set = |name: &str, endpoint: &str| Action::shell(format!("peer secret set {name} --for {}", shell_word(endpoint)));
         match self {
             Self::Unusable { fix, .. } => fix.clone(),
-            Self::Forbidden { name, option, .. } => {
-                format!("if that is intended, run on each machine that has the secret: peer secret allow {name} {option}")
-            }
-            Self::OtherSocketUser { allowed, .. } => format!("set user = {allowed:?} in the job, or use another secret"),
+            Self::Forbidden { name, option, .. } => Action::manual("check that this use is intended")
+                .then(Action::shell(format!("peer secret allow {name} {option}")))
+                .note("Allow it on each machine that has the secret."),
+            Self::OtherSocketUser { allowed, .. } => Action::edit_job(format!("set user = {allowed:?} in the job")),
             Self::Missing { name, endpoint, .. } => {
-                format!(
-                    "on this peer's machine, run `peer secret set {name} --for {endpoint}` for a source, or \
-                     `peer secret set {name} --for {endpoint} --use write` for a target"
-                )
+                set(name, endpoint).note("Run it on that peer's machine. For a target, add --use write.")
             }
+            Self::NotFor { name, endpoint } => Action::manual("check that this address may receive the password")
+                .then(set(name, endpoint))
+                .note("This replaces the secret on that machine, so repeat --for with each address that is still in use."),
             Self::NoMaskKey {
                 endpoint,
                 is_defined: true,
                 ..
-            } => format!(
-                "do not replace that secret. Create a key with a new name, with `openssl rand -hex 32 | peer secret set NAME --for \
-                 {endpoint} --use mask` in the source's site, and use that name in `mask`"
-            ),
-            Self::NoMaskKey { name, endpoint, .. } => format!(
-                "on a peer in the source's site, run `openssl rand -hex 32 | peer secret set {name} --for {endpoint} --use mask`. If \
-                 the key already exists, copy the secret's file instead, because every peer must use the same key"
-            ),
-            Self::NotFor { name, endpoint } => format!(
-                "`peer secret list` on the peer's machine shows the endpoints that `{name}` is bound to; if the job's endpoint \
-                 is correct, run: peer secret set {name} --for {endpoint}"
-            ),
+            } => create_mask_key("NAME", slice::from_ref(endpoint))
+                .then(Action::edit_job("give the key in `mask` an unused NAME"))
+                .note("Create the key in the source's site. Do not replace the existing secret."),
+            Self::NoMaskKey { name, endpoint, .. } => create_mask_key(name, slice::from_ref(endpoint)),
         }
     }
 
@@ -297,7 +291,7 @@ impl SecretStore {
                 unusable(
                     Path::new(&format!("{in_variable}_USES")),
                     "the variable lists a value that is not a valid use for a secret",
-                    &fix,
+                    fix,
                 )
             })?;
             Ok(KnownPassword {
@@ -497,7 +491,7 @@ impl SecretStore {
     fn file_of(&self, name: &str) -> Result<PathBuf, SecretError> {
         if !is_name(name) {
             let fix = format!("a name of {NAME_FORM}");
-            return Err(unusable(Path::new(name), "this is not a valid secret name", &fix));
+            return Err(unusable(Path::new(name), "this is not a valid secret name", fix));
         }
         Ok(self.folder.join(format!("{name}{SUFFIX}")))
     }
@@ -512,11 +506,11 @@ impl SecretStore {
         let found =
             fs::metadata(&self.folder).map_err(|error| unusable(&self.folder, &error.to_string(), "check its owner and mode"))?;
         if found.permissions().mode() & 0o022 != 0 {
-            let fix = format!("chmod go-w {}", shell_word(&self.folder.display().to_string()));
+            let fix = chmod("go-w", &self.folder);
             return Err(unusable(
                 &self.folder,
                 "users other than the owner can create files in this directory",
-                &fix,
+                fix,
             ));
         }
         Ok(())
@@ -590,8 +584,8 @@ pub fn read_ca(path: &Path) -> Result<RootCertStore, SecretError> {
     let failed = |error: std::io::Error| unusable(path, &error.to_string(), "check the path, its owner and mode");
     let file = File::open(path).map_err(failed)?;
     if file.metadata().map_err(failed)?.mode() & 0o022 != 0 {
-        let fix = format!("chmod go-w {}", shell_word(&path.display().to_string()));
-        return Err(unusable(path, "users other than the owner can change the file", &fix));
+        let fix = chmod("go-w", path);
+        return Err(unusable(path, "users other than the owner can change the file", fix));
     }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_reader_iter(file).map_while(Result::ok));
@@ -692,24 +686,24 @@ fn read_text(path: &Path, forbidden: u32) -> Result<(String, fs::Metadata), Secr
             "users other than the owner can read or change the file (mode {:03o})",
             found.permissions().mode() & 0o777
         );
-        let fix = format!(
-            "chmod {} {}; in a container, mount the file with that mode",
-            if forbidden & 0o040 == 0 { "u=r,g=r,o=" } else { "600" },
-            shell_word(&path.display().to_string())
-        );
-        return Err(unusable(path, &reason, &fix));
+        let fix = chmod(if forbidden & 0o040 == 0 { "u=r,g=r,o=" } else { "600" }, path);
+        return Err(unusable(path, &reason, fix));
     }
     let mut text = String::new();
     file.take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
     Ok((text, found))
 }
 
-fn unusable(path: &Path, reason: &str, fix: &str) -> SecretError {
+fn unusable(path: &Path, reason: &str, fix: impl Into<Action>) -> SecretError {
     SecretError::Unusable {
         path: path.to_owned(),
         reason: reason.to_owned(),
-        fix: fix.to_owned(),
+        fix: fix.into(),
     }
+}
+
+fn chmod(mode: &str, path: &Path) -> Action {
+    Action::shell(format!("chmod {mode} {}", shell_word(&path.display().to_string())))
 }
 
 fn endpoint_denied(name: &str, endpoint: &str) -> SecretError {
@@ -799,7 +793,7 @@ mod tests {
         );
         for other in ["10.0.0.1:3307", "10.0.0.2:3306", "10.0.0.1:33060"] {
             let refused = store.password("orders-src", other, nothing).expect_err("another endpoint");
-            assert_eq!(refused.code(), ErrorCode::SecretForOtherDatabase);
+            assert_eq!(refused.code(), ErrorCode::SecretMissing);
         }
         assert_eq!(refusal(store.password("other", ENDPOINT, nothing)), ErrorCode::SecretMissing);
     }
@@ -820,8 +814,8 @@ mod tests {
             (known.text.as_str(), known.trust.certificates),
             ("word", vec!["ab".repeat(32)])
         );
-        assert_eq!(refusal(found("orders-src", "b:1")), ErrorCode::SecretForOtherDatabase);
-        assert_eq!(refusal(found("loose", ENDPOINT)), ErrorCode::SecretForOtherDatabase);
+        assert_eq!(refusal(found("orders-src", "b:1")), ErrorCode::SecretMissing);
+        assert_eq!(refusal(found("loose", ENDPOINT)), ErrorCode::SecretMissing);
         let without = SecretStore::new(folder.path().into(), String::new());
         assert!(without.password("PEER_SECRET_LOOSE", ENDPOINT, variables).is_err());
     }

@@ -9,7 +9,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 /// Server name (SNI) that a peer sends to other peers. Every HTTPS certificate from a cluster's CA is also valid for it.
@@ -26,6 +26,13 @@ pub enum CertificatePolicy {
     PinnedOrIssuer(String),
     /// A certificate that one of these CAs has signed.
     Signed(RootCertStore, NameCheck),
+}
+
+/// Why [`CertificatePolicy::Pinned`] has rejected a server.
+#[derive(Debug, thiserror::Error)]
+#[error("the server presented the certificate sha256:{fingerprint}, which is not the one that the job pins")]
+pub struct UnpinnedCertificate {
+    pub fingerprint: String,
 }
 
 /// The name for which a signed certificate must be valid.
@@ -79,10 +86,10 @@ impl ServerCertVerifier for CertificateVerifier {
             CertificatePolicy::Pinned(pinned) | CertificatePolicy::PinnedOrIssuer(pinned) if *pinned == hex256(end_entity) => {
                 Ok(())
             }
-            CertificatePolicy::Pinned(_) => Err(Error::General(format!(
-                "the server presented the certificate sha256:{}, which is not the one that the job pins",
-                hex256(end_entity)
-            ))),
+            CertificatePolicy::Pinned(_) => {
+                let fingerprint = hex256(end_entity);
+                Err(OtherError(Arc::new(UnpinnedCertificate { fingerprint })).into())
+            }
             CertificatePolicy::PinnedOrIssuer(pinned) => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(intermediates.iter().filter(|issuer| hex256(issuer) == *pinned).cloned());

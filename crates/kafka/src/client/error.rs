@@ -31,12 +31,22 @@ pub enum ClientError {
     /// creates a new producer.
     #[error("{0}")]
     Fenced(Redactable),
-    /// The record or setting is not acceptable, and a retry would be refused too.
+    /// The broker does not accept a setting of the job.
+    #[error("{1}")]
+    InvalidSetting(RejectedSetting, Redactable),
+    /// The record or request is not acceptable, and a retry would be refused too.
     #[error("{0}")]
     Refused(Redactable),
     /// The outcome of the call is unknown. The caller must reacquire the job and read what was committed.
     #[error("{0}")]
     Uncertain(Redactable),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejectedSetting {
+    Replication,
+    TopicConfig,
+    TransactionTimeout,
 }
 
 type Variant = fn(Redactable) -> ClientError;
@@ -51,14 +61,20 @@ const DEFINITE_CODES: &[(ErrorCode, Variant)] = &[
     (ErrorCode::InvalidProducerEpoch, ClientError::Fenced),
     (ErrorCode::InvalidProducerIdMapping, ClientError::Fenced),
     (ErrorCode::ProducerFenced, ClientError::Fenced),
-    (ErrorCode::InvalidConfig, ClientError::Refused),
+    (ErrorCode::InvalidConfig, |text| {
+        ClientError::InvalidSetting(RejectedSetting::TopicConfig, text)
+    }),
     (ErrorCode::InvalidPartitions, ClientError::Refused),
     (ErrorCode::InvalidRecord, ClientError::Refused),
-    (ErrorCode::InvalidReplicationFactor, ClientError::Refused),
+    (ErrorCode::InvalidReplicationFactor, |text| {
+        ClientError::InvalidSetting(RejectedSetting::Replication, text)
+    }),
     (ErrorCode::InvalidRequest, ClientError::Refused),
     (ErrorCode::InvalidTimestamp, ClientError::Refused),
     (ErrorCode::InvalidTopic, ClientError::Refused),
-    (ErrorCode::InvalidTransactionTimeout, ClientError::Refused),
+    (ErrorCode::InvalidTransactionTimeout, |text| {
+        ClientError::InvalidSetting(RejectedSetting::TransactionTimeout, text)
+    }),
     (ErrorCode::MessageTooLarge, ClientError::Refused),
     (ErrorCode::PolicyViolation, ClientError::Refused),
     (ErrorCode::RecordListTooLarge, ClientError::Refused),
@@ -80,6 +96,7 @@ impl ClientError {
         | Self::ClientCertificate(text)
         | Self::Denied(text)
         | Self::Fenced(text)
+        | Self::InvalidSetting(_, text)
         | Self::Refused(text)
         | Self::Uncertain(text)) = self;
         text

@@ -11,5 +11,5 @@ pub mod fuzz_entry;
 pub(crate) mod producer;
 
 pub use cluster::{ClientSettings, ClientTls, KafkaClient, ReadLimit, SaslLogin};
-pub use error::ClientError;
+pub use error::{ClientError, RejectedSetting};
 pub use producer::{KafkaProducer, ProducerSettings};

@@ -273,7 +273,7 @@ fn partial_image_is_refused() {
             after: None,
         }],
     );
-    assert!(found.unwrap_err().fix().sentence().contains("binlog_row_image=FULL"));
+    assert!(matches!(found, Err(FormatError::PartialImage { .. })));
 }
 
 #[test]

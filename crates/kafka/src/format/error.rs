@@ -1,7 +1,13 @@
 //! Errors in encoding rows as records, with advice for the operator. No error contains row values.
 
-use peer_replication::diagnostic::{Action, Remedy};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::kafka::{KafkaSink, commands};
 use peer_schema::sql::name::TableName;
+
+/// The largest topic limit that the producer's default buffer can make full use of, rounded down to a power of two.
+const DEFAULT_BUFFER_LIMIT: usize = 8 << 20;
+/// No setting lets the producer's buffer hold a larger record.
+const RECORD_BYTES_MAX: usize = 62 << 20;
 
 /// A permanent encoding error. The caller must discard the encoder and the records of the open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,6 +22,8 @@ pub enum FormatError {
         first: String,
         /// A description of the data that would also be written to the topic.
         second: String,
+        /// Whether `second` describes a table, rather than schema changes, transactions or heartbeats.
+        is_table: bool,
     },
     #[error("`{option}` of table {table} names `{column}`, which is not a column of the table")]
     UnknownColumn {
@@ -55,12 +63,23 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    pub(crate) fn fix(&self) -> Action {
+    pub(crate) fn diagnostic(&self, sink: &KafkaSink) -> Diagnostic {
+        Diagnostic::new(
+            ErrorCode::KafkaFormat,
+            "records of the job",
+            self.to_string(),
+            "",
+            self.fix(sink),
+        )
+    }
+
+    fn fix(&self, sink: &KafkaSink) -> Action {
         match self {
-            Self::TopicName { .. } => Action::edit_job("change `topic_prefix` or `topic` in [sink]"),
-            Self::TopicCollision { .. } => {
-                Action::edit_job("rename one of the tables with `to` in [[tables]], using only ASCII letters and digits")
-            }
+            Self::TopicName { .. } | Self::TopicCollision { is_table: false, .. } => Action::edit_job("change `topic` in [sink]"),
+            Self::TopicCollision { second, .. } => Action::edit_job(format!(
+                "add a first [[tables]] entry for {second} that sets `to.table` to an unused ASCII name"
+            ))
+            .note("That entry must repeat the table's other settings."),
             Self::UnknownColumn { option, .. } => Action::edit_job(format!(
                 "correct `{option}` in [sink]; use the column names as they appear in the records, and no commit time"
             )),
@@ -73,14 +92,25 @@ impl FormatError {
                     .then(Remedy::Skip)
                     .note("Afterwards, resynchronize the tables that it changed.")
             }
-            Self::TooLarge { topic, .. } => {
-                format!("raise `max.message.bytes` of topic `{topic}`; a limit above 15 MiB must also be set in `topics.config`")
-                    .into()
-            }
-            Self::DamagedRow { .. } => {
-                "remove the table from the job and add it again; if the error persists, report it as a bug".into()
-            }
+            Self::TooLarge { topic, bytes, .. } => raise_size_limit(sink, topic, *bytes),
+            Self::DamagedRow { .. } => Action::from(Remedy::Resync).note("If the error recurs, report it as a bug."),
             Self::UnknownTable { .. } => "report this as a bug in peer".into(),
         }
     }
+}
+
+fn raise_size_limit(sink: &KafkaSink, topic: &str, record_bytes: usize) -> Action {
+    if record_bytes > RECORD_BYTES_MAX {
+        return Action::edit_job("set oversized = \"skeleton\" under [sink]")
+            .note("Oversized records then lack their large values.");
+    }
+    // The margin covers the batch header and compression framing.
+    let limit = (record_bytes + record_bytes / 256 + 1024).next_power_of_two();
+    let alter = Action::shell(commands::alter_topic(sink, topic, &format!("max.message.bytes={limit}")));
+    if limit <= DEFAULT_BUFFER_LIMIT.max(sink.message_bytes()) {
+        return alter;
+    }
+    alter.then(Action::edit_job(format!(
+        "set \"max.message.bytes\" = \"{limit}\" in `config` under [sink.topics]"
+    )))
 }

@@ -29,6 +29,7 @@ impl TopicList {
                 topic: name,
                 first: first.clone(),
                 second: content.to_owned(),
+                is_table: !needs_one_partition,
             });
         }
         if *at == self.topics.len() {

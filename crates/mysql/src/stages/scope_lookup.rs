@@ -298,7 +298,9 @@ impl ScopeLookup {
         let mut concerned = AffectedTables::new(&self.before, &next, &self.known, &found);
         let known: BTreeSet<&TableName> = self.known.iter().map(|table| &table.name).collect();
         let begins_resync = self.before.begins_resync(&next, &known);
-        if begins_resync || self.before.has_masks() || next.has_masks() {
+        // Under the old rule, a new table would get a topic that may be invalid or belong to another table.
+        let has_topics = self.spec.sink.as_mysql().is_none();
+        if begins_resync || has_topics || self.before.has_masks() || next.has_masks() {
             // The change cannot wait for the stream to reach a new table, so the stream applies the new rule when it gets there.
             concerned.copied.retain(|name| {
                 known.contains(name)

@@ -276,10 +276,8 @@ error_codes! {
 
     // Secrets and server identity
     SecretMissing = 2082,
-    SecretForOtherDatabase = 2083,
     SecretUnusable = 2084,
     UnprovenServer = 2085,
-    TlsWithdrawn = 2086,
     ServerIdentity = 2088,
     SecretUseForbidden = 2089,
 
@@ -324,7 +322,6 @@ impl ErrorCode {
                 | Self::TargetReadOnly
                 | Self::TargetPrivileges
                 | Self::UnprovenServer
-                | Self::TlsWithdrawn
         )
     }
 
@@ -337,13 +334,7 @@ impl ErrorCode {
     pub fn is_secret_error(self) -> bool {
         matches!(
             self,
-            Self::SecretUseForbidden
-                | Self::SecretMissing
-                | Self::SecretForOtherDatabase
-                | Self::SecretUnusable
-                | Self::UnprovenServer
-                | Self::TlsWithdrawn
-                | Self::ServerIdentity
+            Self::SecretUseForbidden | Self::SecretMissing | Self::SecretUnusable | Self::UnprovenServer | Self::ServerIdentity
         )
     }
 }

@@ -4,11 +4,14 @@
 
 use peer_schema::sql::name::TableName;
 
-use crate::diagnostic::action::{Action, ActionParts, ActionStep, Remedy, Side, shell_line};
+use crate::diagnostic::action::{Action, ActionParts, ActionStep, Remedy, Side};
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::message::{Diagnostic, Severity};
-use crate::job::database::{Secret, address};
+use crate::job::database::Secret;
+use crate::job::kafka::{KafkaSink, commands};
+use crate::job::secret_advice;
 use crate::job::spec::JobSpec;
+use crate::job::{SinkSpec, Task};
 use crate::redactable;
 use crate::scope::selection::source_names;
 
@@ -49,6 +52,9 @@ pub fn advise(mut diagnostic: Diagnostic, situation: Situation<'_>) -> Diagnosti
             standstill,
             is_held,
         } => {
+            if let SinkSpec::Kafka(sink) = &*spec.sink {
+                add_kafka_commands(&mut action, &diagnostic, sink);
+            }
             continue_job(&mut action, &diagnostic, spec, standstill, is_held);
             Action::new(action).on(side(&diagnostic)).for_job(&spec.name)
         }
@@ -66,6 +72,20 @@ fn side(diagnostic: &Diagnostic) -> Side {
         Some(_) => Side::Source,
         None => Side::Target,
     }
+}
+
+/// Replaces an instruction with Kafka's commands, for the errors that are detected where the job's settings are unknown.
+fn add_kafka_commands(action: &mut ActionParts, diagnostic: &Diagnostic, sink: &KafkaSink) {
+    let (instruction, lines) = match (diagnostic.code, action.remedy) {
+        (ErrorCode::KafkaNotAuthorized, _) => ("", commands::acl_commands(sink)),
+        (ErrorCode::KafkaMetaTopic, Some(Remedy::Resync)) => (
+            "check that only this job uses the topic",
+            vec![commands::delete_meta_topic(sink)],
+        ),
+        _ => return,
+    };
+    action.instruction = instruction.into();
+    action.steps = lines.into_iter().map(|line| ActionStep::Shell { line }).collect();
 }
 
 fn continue_job(action: &mut ActionParts, diagnostic: &Diagnostic, spec: &JobSpec, standstill: Standstill, is_held: bool) {
@@ -132,15 +152,11 @@ fn resync_effect(spec: &JobSpec, code: ErrorCode, skips_backlog: bool) -> String
 }
 
 fn set_password(action: &mut ActionParts, spec: &JobSpec, side: Side) {
-    let (database, servers) = match side {
-        Side::Source => (&spec.source.endpoint, spec.source.servers()),
-        Side::Target | Side::Cluster => (spec.sink.endpoint(), vec![spec.sink.endpoint().clone()]),
-    };
+    let task = if side == Side::Source { Task::Source } else { Task::Sink };
+    let database = spec.database(task);
     let user = &database.user;
     if let Secret::Named(name) = &database.password {
-        let addresses: Vec<String> = servers.iter().map(address).collect();
-        let endpoints = addresses.iter().flat_map(|address| ["--for", address.as_str()]);
-        let line = shell_line(["peer", "secret", "set", name].into_iter().chain(endpoints));
+        let line = secret_advice::set_command(name, &secret_advice::task_addresses(spec, task), &[]);
         action.instruction = format!("on each machine that has the secret, have the current password of `{user}` ready").into();
         action.continuation.push(ActionStep::Shell { line });
     } else {

@@ -12,6 +12,7 @@ pub mod pair;
 mod policy;
 mod resolve_request;
 mod schema;
+pub mod secret_advice;
 mod setting;
 pub mod skip;
 pub(crate) mod spec;

@@ -9,7 +9,7 @@ pub(crate) mod problem;
 use futures_util::future::join_all;
 use peer_cluster::access::Role;
 use peer_cluster::cutover::{Cutover, CutoverPhase};
-use peer_cluster::health::evaluation::JobHealth;
+use peer_cluster::health::evaluation::{JobHealth, JobSituation};
 use peer_cluster::health::{Desired, JobPhase, JobStages, JobSummary};
 use peer_cluster::job_table::merge::EffectiveState;
 use peer_cluster::job_table::{HistoryEntry, Hold, HoldKind, LastProgress, Register, RetryReport, TaskReport};
@@ -262,12 +262,15 @@ impl StatusView {
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
-        let stall = report.sink.and_then(|sink| sink.reason).map(|reason| seen.advise(reason));
+        let stall = match view.health.situation {
+            JobSituation::Unplaced => seen.missing_secret(),
+            _ => report.sink.and_then(|sink| sink.reason).map(|reason| seen.advise(reason)),
+        };
         view.explain(stall.as_ref(), &rfc3339(now_ms));
         view
     }
 
-    /// Sets the problem and the headline. `stall` is the reason that the sink gives for being blocked.
+    /// Sets the problem and the headline. `stall` is the reason why the job is blocked or cannot be placed.
     pub(crate) fn explain(&mut self, stall: Option<&Diagnostic>, now: &str) {
         self.problem = problem::find(self, stall);
         self.headline = headline(self, now).into();

@@ -77,12 +77,12 @@ impl From<&Diagnostic> for Problem {
     }
 }
 
-/// Returns the most urgent problem. `stall` is the reason that the sink gives for being blocked.
+/// Returns the most urgent problem. `stall` is the reason why the job is blocked or cannot be placed.
 pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
     let is_behind = view.holds.is_empty() && !view.health.caught_up;
     let mut problem = switched(view)
         .or_else(|| stopped_by_itself(view))
-        .or_else(|| without_peer(view))
+        .or_else(|| without_peer(view, stall))
         .or_else(|| failing(view, stall).filter(|_| is_behind))
         .or_else(|| locked(view).filter(|_| is_behind))
         .or_else(|| binlog_at_risk(view))
@@ -144,13 +144,16 @@ fn stopped_by_itself(view: &StatusView) -> Option<Problem> {
     }
 }
 
-fn without_peer(view: &StatusView) -> Option<Problem> {
+fn without_peer(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
     if view.sink.reason_code == Some(ErrorCode::TaskPeersUnreachable) {
         let fix = "start the peers that are down, and let UDP or TCP pass between the sites";
         return Some(Problem::coded(ErrorCode::TaskPeersUnreachable, reason(view), fix));
     }
     let fix = "remove the stated reason for one of the peers, such as a missing secret";
-    (view.health.situation == JobSituation::Unplaced).then(|| Problem::new("no peer is eligible to run it", reason(view), fix))
+    (view.health.situation == JobSituation::Unplaced).then(|| match stall {
+        Some(cause) => cause.into(),
+        None => Problem::new("no peer is eligible to run it", reason(view), fix),
+    })
 }
 
 fn failing(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {

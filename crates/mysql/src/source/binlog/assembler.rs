@@ -35,7 +35,7 @@ use crate::source::binlog::scope::Scope;
 use crate::source::binlog::statement::{Effect, Statement};
 use crate::source::binlog::table_map::{self, MapError, TableMaps, table_id};
 use crate::source::binlog::xid::{self, XaStatement, Xid};
-use crate::source::binlog::{mariadb, origin_mark};
+use crate::source::binlog::{mariadb, origin_mark, unlogged_columns};
 
 const REPLICABLE: &str = "row changes, or schema changes that peer can apply";
 
@@ -356,7 +356,16 @@ impl Assembler {
             }
             return Ok(None);
         }
-        let changes = match rows_event::changes(event_kind, body, table) {
+        let changes = rows_event::changes(event_kind, body, table);
+        if !self.scope.is_for_database
+            && !self.is_observing
+            && self.scope.flavor.omits_generated_in_updates()
+            && let Some(fix) = unlogged_columns::fix(table, &changes)
+        {
+            let found = format!("a change to {name} without its generated columns, which this server does not log");
+            return Err(self.refused(found, "whole rows", fix));
+        }
+        let changes = match changes {
             Ok(changes) => changes,
             Err(RowsError::Incomplete(_)) if self.is_observing => return Ok(None),
             Err(RowsError::Incomplete(reason))

@@ -41,6 +41,7 @@ mod statement;
 pub(crate) mod subscription;
 pub(crate) mod system_zone;
 pub(crate) mod table_map;
+mod unlogged_columns;
 pub(crate) mod xid;
 
 pub use delivery::Urgency;

@@ -50,7 +50,7 @@ pub struct Scope {
     has_explicit_timestamps: bool,
     has_unlogged_cascades: bool,
     /// Whether the sink is a database. A database computes generated columns itself, so row images may omit their values.
-    is_for_database: bool,
+    pub(super) is_for_database: bool,
     catalog: Catalog,
     ghost_rows: GhostRows,
 }
@@ -246,8 +246,14 @@ impl Scope {
                 || schema.is_plain(&schema.columns[at].name) && (is_referenced || !is_computable(schema, at))
                 || schema.key.as_ref().is_some_and(|key| key.columns.contains(&at))
         };
-        let is_optional =
-            |at: usize| may_omit && self.is_for_database && !has_zoned && schema.columns[at].is_generated && !is_read(at);
+        let is_dispensable = |at: usize| {
+            if self.is_for_database {
+                !has_zoned
+            } else {
+                is_computable(schema, at) || schema.omitted_columns().contains(&schema.columns[at].name)
+            }
+        };
+        let is_optional = |at: usize| may_omit && schema.columns[at].is_generated && is_dispensable(at) && !is_read(at);
         Arc::new(table.as_logged(hidden, is_optional))
     }
 

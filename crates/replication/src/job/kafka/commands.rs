@@ -1,6 +1,6 @@
-//! The commands for Kafka's own tools that create a job's topics and ACLs.
+//! The commands for Kafka's own tools that manage a job's topics, transactions and ACLs.
 //!
-//! Printed by `peer check` and `peer grants`; peer never runs them.
+//! Printed by `peer grants` and as fixes; peer never runs them.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,30 @@ pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, confi
             .map(|(key, value)| format!("--config {}", shell_word(&format!("{key}={value}")))),
     );
     words.join(" ")
+}
+
+/// `setting` is `KEY=VALUE`.
+pub fn alter_topic(sink: &KafkaSink, name: &str, setting: &str) -> String {
+    format!(
+        "{} --alter --topic {} --add-config {}",
+        tool("configs", sink),
+        shell_word(name),
+        shell_word(setting)
+    )
+}
+
+pub(crate) fn delete_meta_topic(sink: &KafkaSink) -> String {
+    // The tool reads the name as a regular expression, in which a dot could match another topic.
+    let pattern = sink.meta_topic.replace('.', "[.]");
+    format!("{} --delete --topic {}", tool("topics", sink), shell_word(&pattern))
+}
+
+pub fn abort_transaction(sink: &KafkaSink, topic: &str, partition: u32, start_offset: i64) -> String {
+    format!(
+        "{} abort --topic {} --partition {partition} --start-offset {start_offset}",
+        tool("transactions", sink),
+        shell_word(topic)
+    )
 }
 
 /// Returns the commands that grant the job's Kafka user the minimum permissions that it needs.
