@@ -153,8 +153,7 @@ pub async fn run(
                 }
                 // Warn, because a peer that cannot be synchronized runs outdated versions of jobs, and may be missing new jobs.
                 Err(error) if failures.should_report(&peer) => {
-                    let fault = error;
-                    tracing::warn!(%peer, error = %fault,
+                    tracing::warn!(%peer, %error,
                         "job table synchronization failed: job changes do not propagate between these peers");
                 }
                 Err(error) => tracing::debug!(%peer, error = %error.one_line(), "job table synchronization failed"),

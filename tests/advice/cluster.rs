@@ -48,17 +48,15 @@ fn peer1604_deleted_directory_is_created_again() {
 #[test]
 #[ignore = "needs MySQL"]
 fn peer1706_one_of_two_concurrent_versions_is_chosen() {
-    let cluster = filled(orders().tables(&["t", "u", "w"]).peer_per_site());
-    cluster.submit_tables(&["t"]);
-    for peer in &cluster.peers.members {
-        cluster.await_status_on(peer, "the job streams", |status| status["state"] == "streaming");
-    }
+    let mut cluster = filled(orders().tables(&["t", "u", "w"]).peer_per_site());
+    // A version that has run would be preferred, so neither may start.
+    cluster.job.sink_site = Some("nowhere");
     cluster.set_cut(true);
     for (peer, table) in cluster.peers.members.iter().zip(["u", "w"]) {
-        peer.json(&["submit", "--update", "--no-check", &cluster.file_of(&["t", table])])
-            .unwrap();
+        peer.json(&["submit", "--no-check", &cluster.file_of(&["t", table])]).unwrap();
     }
     cluster.set_cut(false);
+    cluster.job.sink_site = None;
     PrintedFix::await_for(&cluster, "PEER1706")
         .edit("choose the correct version", cluster.file())
         .run(&cluster);

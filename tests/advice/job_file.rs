@@ -28,7 +28,9 @@ fn assert_verified(cluster: &TestCluster) {
 #[ignore = "needs MySQL"]
 fn peer1121_misspelled_table_is_corrected() {
     let cluster = filled(orders().tables(&["t", "items"]));
-    let fix = refused(&cluster, &cluster.file_of(&["itmes"]), "PEER1121").follow(".items`?", || ());
+    let misspelled = cluster.file_of(&["itmes"]);
+    cluster.use_root_login(&misspelled);
+    let fix = refused(&cluster, &misspelled, "PEER1121").follow(".items`?", || ());
     resubmit(&cluster, &cluster.file(), &fix);
 }
 

@@ -19,6 +19,10 @@ pub const PRINT_FINGERPRINT: &str =
 pub(crate) const GENERATE_ON_TARGET: &str =
     "create the table on the target yourself, with an equivalent expression for the generated column";
 
+/// The fix for a lock whose holder the job cannot see.
+const END_LOCK_HOLDER: &str = "end the session that holds the lock: look for an old transaction in information_schema.INNODB_TRX, \
+    or for a backup in SHOW PROCESSLIST";
+
 /// The fix for a row image that lacks columns.
 pub(crate) fn log_full_rows() -> Action {
     Action::sql("SET GLOBAL binlog_row_image = FULL")
@@ -99,7 +103,8 @@ fn server_fix(code: u16) -> Option<Action> {
         1129 | 1130 => "allow the account to connect from this host".into(),
         1047 | 1053 | 3168 => Action::nothing("The server is tried until it is available."),
         3032 => Action::sql("SET GLOBAL offline_mode = OFF").note("Do this only when the maintenance has ended."),
-        1205 | 1213 => Action::nothing("The operation is retried. If this persists, find out which session holds the locks."),
+        1205 => END_LOCK_HOLDER.into(),
+        1213 => Action::nothing("The operation is retried."),
         1290 | 1836 => Action::sql("SET GLOBAL read_only = OFF").note("Do this only if the server is still meant to be written."),
         1021 | 1114 => "free up disk space on the server".into(),
         1153 | 1301 | 3068 => largest_packet(),

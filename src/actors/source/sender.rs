@@ -9,13 +9,14 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use peer_flow::byte_channel::ByteReceiver;
 use peer_flow::error::FlowError;
 use peer_flow::source::{Outgoing, SenderSeries, SinkRequests};
 use peer_replication::job::{DurablePosition, LinkSpec, SentTotals};
 use peer_replication::stream::ResyncAnswer;
+use peer_replication::text::wall_time::rfc3339;
 use peer_replication::wire::pieces::frames;
 use peer_replication::wire::{BatchEncoder, DATA, DATA_BYTES_MAX, Frame, Json, encode_batch};
 use peer_schema::table::SchemaId;
@@ -157,7 +158,16 @@ impl Sender {
         while self.with_keepalive(inbox.wait()).await? {
             match inbox.front() {
                 None => {}
-                Some(Piece::Item { .. }) => self.send_batch(&mut inbox).await?,
+                Some(Piece::Item { .. }) => match self.send_batch(&mut inbox).await {
+                    // The sink would otherwise see only a closed stream, and ask for the same row forever.
+                    Err(error @ FlowError::TooLarge { .. }) => {
+                        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+                        let report = error.report(rfc3339(now.as_secs() * 1000));
+                        self.send_message(Some(Piece::Failed(report))).await?;
+                        break;
+                    }
+                    sent => sent?,
+                },
                 Some(Piece::Prepared(_) | Piece::Failed(_)) => {
                     let is_end = self.send_message(inbox.pop()).await?;
                     if is_end {

@@ -97,3 +97,14 @@ pub(crate) async fn with_all_faults(error: FlowError, session: &mut Session, spe
         _ => error,
     }
 }
+
+/// Replaces a denied statement with the findings that have its `GRANT`, unless they would make a retrying job fail.
+pub(crate) async fn with_missing_privileges(error: FlowError, session: &mut Session, spec: &JobSpec) -> FlowError {
+    if !error.is_fixable_on_server() {
+        return error;
+    }
+    match require_source_server(session, spec).await {
+        Err(refused @ FlowError::Refused(_)) if refused.is_fixable_on_server() => refused,
+        _ => error,
+    }
+}

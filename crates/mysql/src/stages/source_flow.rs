@@ -154,8 +154,8 @@ impl SourceStages<'_> {
         };
         if is_fresh {
             prerequisites::require_source_server(&mut session, &self.spec).await?;
-        } else {
-            log_coverage::require(&mut session, &updated).await?;
+        } else if let Err(error) = log_coverage::require(&mut session, &updated).await {
+            return Err(prerequisites::with_missing_privileges(error.into(), &mut session, &updated).await);
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
         let start = match self.start_or_restart(&mut session, progress).await {

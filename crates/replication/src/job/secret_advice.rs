@@ -22,7 +22,8 @@ pub fn missing_secret(spec: &JobSpec, task: Task, name: &str) -> Diagnostic {
         }
         _ => {
             let instruction = format!("on a peer near the {side}, have the password of `{}` ready", database.user);
-            let store = Action::shell(set_command(name, &addresses, &["--use", usage]));
+            let store = Action::shell(set_command(name, &addresses, &["--use", usage]))
+                .note("If nobody knows the password, first give the account a new one.");
             (ErrorCode::SecretMissing, Action::manual(instruction).then(store))
         }
     };

@@ -49,7 +49,7 @@ pub const ORIGIN_FIX: &str = "give each table its own origin, as in add = { shar
 
 /// The fix for source tables whose keys may collide in one target table.
 pub fn separate_origins() -> Action {
-    Action::edit_job(ORIGIN_FIX).note("With disjoint keys, merge = true suffices.")
+    Action::edit_job(ORIGIN_FIX).note("Disjoint keys allow merge = true.")
 }
 
 fn origin_of(transforms: &Transforms) -> BTreeMap<String, String> {

@@ -3,7 +3,7 @@
 use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::advice::REPLACES_ROWS;
 use peer_replication::redactable;
@@ -77,14 +77,32 @@ impl From<&Diagnostic> for Problem {
     }
 }
 
+impl From<&Diagnostics> for Problem {
+    /// Privileges are checked for each schema, and the job needs all of their grants.
+    fn from(diagnostics: &Diagnostics) -> Self {
+        let mut problem = Self::from(diagnostics.primary());
+        for other in diagnostics
+            .0
+            .iter()
+            .skip(1)
+            .filter(|other| other.code == ErrorCode::TargetPrivileges)
+        {
+            problem.fix = problem.fix.then(other.fix.clone());
+        }
+        problem
+    }
+}
+
 /// Returns the most urgent problem. `stall` is the reason why the job is blocked or cannot be placed.
 pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
     let is_behind = view.holds.is_empty() && !view.health.caught_up;
+    let may_be_locked = view.sink.work.waits_for.is_some() && view.health.purge_in_ms != Some(0);
     let mut problem = switched(view)
         .or_else(|| stopped_by_itself(view))
         .or_else(|| without_peer(view, stall))
         .or_else(|| failing(view, stall).filter(|_| is_behind))
         .or_else(|| locked(view).filter(|_| is_behind))
+        .or_else(|| busy(view).filter(|_| is_behind && may_be_locked))
         .or_else(|| binlog_at_risk(view))
         .or_else(|| busy(view).filter(|_| is_behind))
         .or_else(|| slow(view))
@@ -127,7 +145,7 @@ fn stopped_by_itself(view: &StatusView) -> Option<Problem> {
             .iter()
             .find(|error| error.is_same(&failure.error))
             .unwrap_or(&failure.error);
-        return (view.health.situation != JobSituation::Done).then(|| error.diagnostics.primary().into());
+        return (view.health.situation != JobSituation::Done).then(|| (&error.diagnostics).into());
     }
     match view.health.situation {
         JobSituation::Failed => Some(Problem::new(
@@ -159,7 +177,9 @@ fn without_peer(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem
 fn failing(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
     let retried = view.retries.first().map(|retry| &retry.error);
     let error = retried.or(view.errors.first().filter(|_| view.health.stall.is_some()));
-    stall.or(error.map(|error| error.diagnostics.primary())).map(Problem::from)
+    stall
+        .map(Problem::from)
+        .or_else(|| error.map(|error| (&error.diagnostics).into()))
 }
 
 fn locked(view: &StatusView) -> Option<Problem> {
