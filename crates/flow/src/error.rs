@@ -210,7 +210,7 @@ impl FlowError {
             ),
             Self::TooLarge { .. } => (
                 ErrorCode::RowTooLarge,
-                Action::manual("on the source, delete or shorten the row of that size").then(Remedy::Resync),
+                Action::manual("on the source, save and shorten the row of about that size").then(Remedy::Resync),
             ),
             Self::XaTooLarge { .. } => (
                 ErrorCode::XaTooLarge,

@@ -728,7 +728,7 @@ impl Readiness<'_> {
             return self.refuse(
                 &format!("a job named {} already exists", back.name),
                 "an unused name for the failback job",
-                "purge that job",
+                Action::rerun(&["--no-failback"]).note("The old source then receives no further changes."),
             );
         }
         for fault in check_job(self.peer, &back, false).await.failures().0 {

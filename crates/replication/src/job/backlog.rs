@@ -1,5 +1,7 @@
 //! Decides when `peer resync JOB` skips the job's backlog instead of applying it (docs/algorithms/resync.md#backlog).
 
+use std::time::Duration;
+
 use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::ddl::policy::DdlPolicy;
@@ -69,24 +71,27 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec,
 /// Tells a corrupt binary log file from a faulty connection: only the file fails at the same place each time.
 #[derive(Debug, Default)]
 pub struct RepeatedDamage {
-    position: TransactionSet,
+    last: Option<(Diagnostic, TransactionSet)>,
     reads: u32,
 }
 
 impl RepeatedDamage {
     const READS_MAX: u32 = 3;
+    /// A stream that has lasted longer has probably met an unrelated fault.
+    const AGE_MAX: Duration = Duration::from_secs(60);
 
-    /// Counts an error that has ended a stream after the job had applied `position`.
+    /// Counts an error that has ended a stream of this `age` after the job had applied `position`.
     ///
     /// # Errors
     /// The log cannot be read beyond that position, so the job must stop.
-    pub fn observe(&mut self, error: Diagnostic, position: &TransactionSet) -> Result<(), Diagnostic> {
+    pub fn observe(&mut self, error: Diagnostic, position: &TransactionSet, age: Duration) -> Result<(), Diagnostic> {
+        let current = Some((error.clone(), position.clone()));
         self.reads = match error.code {
-            ErrorCode::BrokenBinlogStream if self.position == *position => self.reads + 1,
+            ErrorCode::BrokenBinlogStream if self.last == current && age < Self::AGE_MAX => self.reads + 1,
             ErrorCode::BrokenBinlogStream => 1,
             _ => 0,
         };
-        self.position.clone_from(position);
+        self.last = current;
         if self.reads < Self::READS_MAX {
             return Ok(());
         }
