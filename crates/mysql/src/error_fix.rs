@@ -20,7 +20,7 @@ pub(crate) const GENERATE_ON_TARGET: &str =
     "create the table on the target yourself, with an equivalent expression for the generated column";
 
 /// The fix for a lock whose holder the job cannot see.
-const END_LOCK_HOLDER: &str = "end the session that holds the lock: look for an old transaction in information_schema.INNODB_TRX, \
+pub const END_LOCK_HOLDER: &str = "end the session that holds the lock: look for an old transaction in information_schema.INNODB_TRX, \
     or for a backup in SHOW PROCESSLIST";
 
 /// The fix for a row image that lacks columns.
@@ -94,7 +94,7 @@ fn server_fix(code: u16) -> Option<Action> {
     Some(match code {
         1045 | 1698 => Action::manual("check the user and the password, and that the account may log in from this host")
             .then(Remedy::Password),
-        1820 | 1862 => "set the account's expired password again with ALTER USER … IDENTIFIED BY".into(),
+        1820 | 1862 => Action::from(Remedy::Password).note("First give the account a new password with ALTER USER."),
         3118 | 3955 | 4151 => "unlock the account with ALTER USER … ACCOUNT UNLOCK".into(),
         1044 | 1142 | 1143 | 1227 | 1370 => "grant the account the privilege named in the error message".into(),
         1049 => "create the database".into(),

@@ -171,16 +171,24 @@ impl<'a> JobSummary<'a> {
         holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
     }
 
-    /// Describes a secret that the job names, and that every peer is known to lack.
+    /// Describes a secret that the job names, and that every peer is known to lack. Two missing passwords get one fix.
     pub fn missing_secret(&self) -> Option<Diagnostic> {
         let spec = self.spec.as_ref()?;
         let lacks = |member: &Member, name: &str| member.secrets.as_ref().is_some_and(|held| !held.contains(name));
-        [Task::Source, Task::Sink].into_iter().find_map(|task| {
+        let missing = [Task::Source, Task::Sink].map(|task| {
             let name = spec
                 .secret_names(task)
                 .find(|name| self.roster.iter().all(|member| lacks(member, name)))?;
             Some(missing_secret(spec, task, name))
-        })
+        });
+        match missing {
+            [Some(mut source), Some(target)] if source.code == target.code && spec.sink.as_mysql().is_some() => {
+                source = source.with_detail(target.sentence());
+                source.fix = source.fix.then(target.fix).note("Reset unknown passwords first.");
+                Some(source)
+            }
+            [source, target] => source.or(target),
+        }
     }
 
     /// Completes the action of a diagnostic with the commands that fit the job's holds.

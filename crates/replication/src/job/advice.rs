@@ -159,7 +159,7 @@ fn set_password(action: &mut ActionParts, spec: &JobSpec, side: Side) {
         let line = secret_advice::set_command(name, &secret_advice::task_addresses(spec, task), &[]);
         action.instruction = format!("on each machine that has the secret, have the current password of `{user}` ready").into();
         action.continuation.push(ActionStep::Shell { line });
-        if task == Task::Source || spec.sink.as_mysql().is_some() {
+        if action.note.is_empty() && (task == Task::Source || spec.sink.as_mysql().is_some()) {
             action.effect = format!(
                 "If the account was dropped, run `peer grants {} --apply={}` instead.",
                 spec.name,

@@ -2,6 +2,7 @@
 
 use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
+use peer_mysql::error_fix::END_LOCK_HOLDER;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
@@ -239,13 +240,7 @@ fn busy(view: &StatusView) -> Option<Problem> {
     }
     let detail = redactable!("the target has been {} for {time}", work.what);
     Some(match &view.sink.work.waits_for {
-        Some(wait) => Problem::new(
-            "the target may be waiting for a lock",
-            detail,
-            Action::sql(&wait.fix)
-                .on(Side::Target)
-                .note("This helps to find the lock's holder."),
-        ),
+        Some(_) => Problem::new("the target may be waiting for a lock", detail, END_LOCK_HOLDER),
         None => Problem::new("the target is slow to commit", detail, "check the target's load and disk"),
     })
 }
