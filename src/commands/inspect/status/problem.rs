@@ -2,11 +2,10 @@
 
 use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
-use peer_mysql::error_fix::END_LOCK_HOLDER;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
-use peer_replication::job::advice::REPLACES_ROWS;
+use peer_replication::job::advice::{END_LOCK_HOLDER, REPLACES_ROWS};
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
