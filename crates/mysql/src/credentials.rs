@@ -94,7 +94,8 @@ pub fn permit_use(database: &Database, wanted: SecretUse) -> Result<Option<Secre
     let Secret::Named(name) = &database.password else {
         return Ok(None);
     };
-    let policy = find_secret(database.connector().secrets(), database.resolve()?.spec(), name)?.policy;
+    let secret = find_secret(database.connector().secrets(), database.resolve()?.spec(), name);
+    let policy = secret.map_err(|error| error.needed_for(wanted))?.policy;
     if policy.uses().contains(&wanted) {
         Ok(Some(policy))
     } else {

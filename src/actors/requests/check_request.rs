@@ -8,6 +8,7 @@ use peer_flow::login::credentials::undefined_secrets;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::{credentials, login, preflight};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, Task};
@@ -98,7 +99,13 @@ async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckRepor
             .reduce(|first, next| next.and(first))
             .flatten()
             .or_else(|| forbidden(Task::Source)),
-        target_lost: target_lost.or_else(|| forbidden(Task::Sink)),
+        target_lost: match (target_lost, forbidden(Task::Sink)) {
+            // Unlike the login, the permission check knows that the missing secret must allow writing.
+            (Some(lost), Some(ConnectFailure { fault, .. })) if fault.code == ErrorCode::SecretMissing => {
+                Some(ConnectFailure { fault, ..lost })
+            }
+            (lost, forbidden) => lost.or(forbidden),
+        },
         ..CheckReport::default()
     }
 }

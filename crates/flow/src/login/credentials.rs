@@ -145,6 +145,15 @@ impl UnusableSecret {
         }
     }
 
+    /// Makes the fix for a missing secret create one that allows this use.
+    #[must_use]
+    pub fn needed_for(mut self, usage: SecretUse) -> Self {
+        if let SecretError::Missing { wanted, .. } = &mut *self.reason {
+            *wanted = Some(usage);
+        }
+        self
+    }
+
     pub fn diagnostic(&self) -> Diagnostic {
         Diagnostic::stating(
             self.reason.code(),

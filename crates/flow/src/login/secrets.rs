@@ -66,6 +66,8 @@ pub enum SecretError {
         /// The environment variable that was checked.
         variable: String,
         endpoint: String,
+        /// The use that the secret must allow. A mere login does not know it.
+        wanted: Option<SecretUse>,
     },
     #[error("secret `{name}` is not bound to `{endpoint}`")]
     NotFor {
@@ -124,6 +126,16 @@ impl SecretError {
                 .then(Action::shell(format!("peer secret allow {name} {option}")))
                 .note("Allow it on each machine that has the secret."),
             Self::OtherSocketUser { allowed, .. } => Action::edit_job(format!("set user = {allowed:?} in the job")),
+            Self::Missing {
+                name,
+                endpoint,
+                wanted: Some(wanted),
+                ..
+            } => Action::shell(format!(
+                "peer secret set {name} --for {} --use {wanted}",
+                shell_word(endpoint)
+            ))
+            .note("Run it on that peer's machine."),
             Self::Missing { name, endpoint, .. } => {
                 set(name, endpoint).note("Run it on that peer's machine. For a target, add --use write.")
             }
@@ -273,6 +285,7 @@ impl SecretStore {
                 file,
                 variable: in_variable,
                 endpoint: endpoint.to_owned(),
+                wanted: None,
             });
         };
         let listed = |suffix: &str| variable(&format!("{in_variable}{suffix}")).unwrap_or_default();
