@@ -4,14 +4,17 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use super::{PrintedFix, filled, orders};
-use crate::support::accounts::{self, PASSWORD, TARGET};
+use crate::support::accounts::{self, PASSWORD, SOURCE, TARGET};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 
+fn secret_login(user: &str, secret: &str) -> String {
+    format!("user = \"{user}\"\npassword = {{ secret = \"{secret}\" }}\n")
+}
+
 /// Submits the job unchecked. It logs in to the target as `user`, with the secret `dst`. Returns the path of its file.
 fn submit_with_secret(cluster: &TestCluster, user: &str) -> String {
-    let login = format!("user = \"{user}\"\npassword = {{ secret = \"dst\" }}\n");
-    let file = cluster.rewritten_file(|text| accounts::with_login(text, TARGET, &login));
+    let file = cluster.rewritten_file(|text| accounts::with_login(text, TARGET, &secret_login(user, "dst")));
     cluster.cli(&["submit", &file, "--no-check", "--allow-missing"]);
     file
 }
@@ -79,6 +82,38 @@ fn peer2082_missing_secret_is_stored() {
     PrintedFix::await_for(&cluster, "PEER2082")
         .follow("have the password", || ())
         .run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn two_missing_secrets_are_stored_by_one_fix() {
+    let cluster = filled(orders());
+    let file = cluster.rewritten_file(|text| {
+        let text = accounts::with_login(text, SOURCE, &secret_login(SOURCE, "src"));
+        accounts::with_login(&text, TARGET, &secret_login(TARGET, "dst"))
+    });
+    cluster.cli(&["submit", &file, "--no-check", "--allow-missing"]);
+    PrintedFix::await_for(&cluster, "PEER2082")
+        .follow("have the password", || ())
+        .run(&cluster);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn expired_password_is_replaced() {
+    let cluster = filled(orders());
+    let user = format!("expired_{}", std::process::id());
+    cluster.on_target(&[
+        &format!("CREATE USER {user} IDENTIFIED BY 'old' PASSWORD EXPIRE"),
+        &format!("GRANT ALL ON *.* TO {user}"),
+    ]);
+    cluster.peers.any().set_secret("dst", servers().target, "write", "old");
+    submit_with_secret(&cluster, &user);
+    let replace = format!("ALTER USER {user} IDENTIFIED BY '{}'", PASSWORD.replace('\'', "''"));
+    PrintedFix::await_for(&cluster, "PEER1304")
+        .follow("a new password with ALTER USER", || cluster.on_target(&[&replace]))
+        .run(&cluster);
+    cluster.on_target(&[&format!("DROP USER {user}")]);
 }
 
 #[test]

@@ -233,9 +233,10 @@ fn p1_update_skips_the_backlog_of_an_archive_only_on_request() {
     ]);
     update_rules(&mut cluster, &format!("{SOFT}where = \"c > 0\"\n"));
     cluster.job_command("resume");
-    let advice = cluster.expand("peer resync skipped --table {}.t --yes");
-    assert!(cluster.await_state("failed").to_string().contains(&advice));
-    cluster.cli(&advice.split(' ').skip(1).collect_vec());
+    cluster.await_failure("PEER1711");
+    await_target(&cluster, ROWS, &["1 1 live"]);
+    // The printed fix keeps the backlog. This is the alternative from the error's page.
+    cluster.cli(&["resync", "skipped", "--table", &cluster.expand("{}.t"), "--yes"]);
     await_target(&cluster, ROWS, &["1 1 deleted", "3 3 live"]);
 }
 

@@ -132,6 +132,30 @@ mod tests {
     }
 
     #[test]
+    fn only_three_identical_failures_in_a_row_mean_a_corrupt_log() {
+        let first_stop = |reads: &[(ErrorCode, &str, u64, u64)]| {
+            let mut damage = RepeatedDamage::default();
+            reads.iter().position(|&(code, found, last_applied, age_s)| {
+                let error = Diagnostic::new(code, "binary log", found, "", "");
+                let applied = format!("00000000-0000-0000-0000-000000000001:1-{last_applied}");
+                let position = TransactionSet::parse(&applied).unwrap();
+                damage.observe(error, &position, Duration::from_secs(age_s)).is_err()
+            })
+        };
+        let broken = ErrorCode::BrokenBinlogStream;
+        let same = (broken, "a wrong checksum", 5, 1);
+        let other_code = (ErrorCode::NotReplicable, "a wrong checksum", 5, 1);
+        let other_damage = (broken, "a short event", 5, 1);
+        let after_progress = (broken, "a wrong checksum", 6, 1);
+        let much_later = (broken, "a wrong checksum", 5, 60);
+        assert_eq!(first_stop(&[same; 3]), Some(2));
+        assert_eq!(first_stop(&[other_code; 3]), None);
+        for other in [other_code, other_damage, after_progress, much_later] {
+            assert_eq!(first_stop(&[same, same, other, same]), None, "{other:?}");
+        }
+    }
+
+    #[test]
     fn archive_keeps_its_backlog() {
         let mut archive = spec("orders");
         archive.selection.skip.push(RowKind::Delete);
