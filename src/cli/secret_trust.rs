@@ -14,7 +14,7 @@ use crate::telemetry::terminal;
 
 #[derive(Clone, Debug, Args)]
 pub struct TrustFlags {
-    /// The server's certificate fingerprint, sha256:… [default: the certificate that the server presents now]
+    /// The server's certificate fingerprint, sha256:… [default: the pinned one, or the one that a new server presents]
     #[arg(long = "certificate", value_name = "SHA256", conflicts_with = "server_ca")]
     certificates: Vec<String>,
     #[command(flatten)]
@@ -35,6 +35,7 @@ impl TrustFlags {
     /// changing a password does not change who may receive it.
     pub(super) fn resolve(&self, name: &str, endpoints: &[String], before: &ListedSecret) -> Result<ServerTrust, CommandError> {
         let has_same_endpoints = before.endpoints == endpoints;
+        let has_new_endpoint = endpoints.iter().any(|endpoint| !before.endpoints.contains(endpoint));
         let mut trust = ServerTrust::default();
         if let (Some(path), Some(user)) = (&self.socket, &self.socket_user) {
             if endpoints.len() > 1 {
@@ -61,12 +62,13 @@ impl TrustFlags {
             trust = before.trust.clone();
         } else if before.trust.ca.is_some() {
             trust.ca.clone_from(&before.trust.ca);
+        } else if !before.trust.certificates.is_empty() && !has_new_endpoint {
+            trust.certificates.clone_from(&before.trust.certificates);
+            terminal::eprint_line(&format!(
+                "The pinned certificates are kept. To replace them, run `peer secret trust {name}`."
+            ));
         } else {
             trust.certificates = fetch_certificates(endpoints, name)?;
-            // No certificate can be fetched from a server that is down, or from a Kafka broker.
-            if trust.certificates.is_empty() && has_same_endpoints {
-                trust = before.trust.clone();
-            }
         }
         trust.cleartext = self.cleartext.unwrap_or(before.trust.cleartext && has_same_endpoints);
         Ok(trust)

@@ -150,7 +150,9 @@ fn peer2085_new_certificate_is_trusted() {
         target.port,
         former_certificate()
     );
-    cluster.peers.any().run_in_shell(&command, PASSWORD);
+    cluster.peers.any().run_in_shell(&command, "old");
+    // Storing a new password must not trust whichever server answers at that moment.
+    cluster.peers.any().set_secret("dst", target, "write", PASSWORD);
     submit_with_secret(&cluster, TARGET);
     PrintedFix::await_for(&cluster, "PEER2085")
         .follow(&format!("check that sha256:{}", target.certificate()), || ())
