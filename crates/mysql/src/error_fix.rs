@@ -2,7 +2,6 @@
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Remedy, Side};
-use peer_replication::job::advice::END_LOCK_HOLDER;
 use peer_replication::redactable;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -19,6 +18,10 @@ pub const PRINT_FINGERPRINT: &str =
 /// The fix for a generated column whose values the job needs but the source does not log.
 pub(crate) const GENERATE_ON_TARGET: &str =
     "create the table on the target yourself, with an equivalent expression for the generated column";
+
+/// The fix for a lock whose holder the job cannot see.
+const END_LOCK_HOLDER: &str = "end the session that holds the lock: look for an old transaction with locked rows in \
+    information_schema.INNODB_TRX, or for a backup in SHOW PROCESSLIST";
 
 /// The fix for a row image that lacks columns.
 pub(crate) fn log_full_rows() -> Action {

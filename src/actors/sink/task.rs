@@ -298,7 +298,6 @@ async fn follow_sources<S: Sink>(
         )
         .await?;
         let before = sink.progress().seq;
-        let began = tokio::time::Instant::now();
         let ended = follow(args, sink, meter, &peer, src_epoch, skipping_request, stop).await;
         meter.forget_received();
         let error = match ended? {
@@ -322,7 +321,7 @@ async fn follow_sources<S: Sink>(
         if error.disposition() == Disposition::Fatal {
             return Err(error);
         }
-        damage.observe(error.diagnostic(), sink.progress().executed.gtids(), began.elapsed())?;
+        damage.observe(error.diagnostic(), sink.progress().executed.gtids())?;
         warn!(job = %args.request.job, peer = %peer.name, %error, "source task failed, choosing a peer again");
         meter.set_stalled(Some(peer.id.clone()), error.diagnostic());
         choice.failed(&peer, &error, sink.progress().seq != before);

@@ -423,6 +423,7 @@ impl<'a> CopyRun<'a> {
         match outcome {
             Some(Ok(())) => Ok(0),
             Some(Err(mut error)) => {
+                error.faults = error.faults.map(as_copy_failure);
                 if self.has_begun {
                     error.faults = error.faults.map(|fault| match fault.code {
                         ErrorCode::CopyFailed => fault,
@@ -504,4 +505,13 @@ impl<'a> CopyRun<'a> {
             UrlKind::Mysql | UrlKind::Kafka => self.progress.suspend(|| terminal::print_line(&text)),
         }
     }
+}
+
+/// Replaces the errors of the cluster commands that a copy runs internally, because their fixes need a cluster.
+fn as_copy_failure(fault: Diagnostic) -> Diagnostic {
+    if !matches!(fault.code, ErrorCode::TargetCommandFailed | ErrorCode::VerifyUnavailable) {
+        return fault;
+    }
+    let fix = Action::manual("check that both servers are reachable").then(Action::rerun(&[]));
+    Diagnostic::new(ErrorCode::CopyFailed, "the copy is incomplete", fault.found, "", fix)
 }

@@ -15,10 +15,6 @@ use crate::job::{SinkSpec, Task};
 use crate::redactable;
 use crate::scope::selection::source_names;
 
-/// The fix for a lock whose holder the job cannot see.
-pub const END_LOCK_HOLDER: &str = "end the session that holds the lock: look for an old transaction with locked rows in \
-    information_schema.INNODB_TRX, or for a backup in SHOW PROCESSLIST";
-
 /// The warning for every kind of resynchronization.
 pub const REPLACES_ROWS: &str = "This overwrites or deletes target rows that differ from the source.";
 

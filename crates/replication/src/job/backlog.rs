@@ -1,7 +1,5 @@
 //! Decides when `peer resync JOB` skips the job's backlog instead of applying it (docs/algorithms/resync.md#backlog).
 
-use std::time::Duration;
-
 use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::ddl::policy::DdlPolicy;
@@ -77,17 +75,15 @@ pub struct RepeatedDamage {
 
 impl RepeatedDamage {
     const READS_MAX: u32 = 3;
-    /// A stream that has lasted longer has probably met an unrelated fault.
-    const AGE_MAX: Duration = Duration::from_secs(60);
 
-    /// Counts an error that has ended a stream of this `age` after the job had applied `position`.
+    /// Counts an error that has ended a stream after the job had applied `position`.
     ///
     /// # Errors
     /// The log cannot be read beyond that position, so the job must stop.
-    pub fn observe(&mut self, error: Diagnostic, position: &TransactionSet, age: Duration) -> Result<(), Diagnostic> {
+    pub fn observe(&mut self, error: Diagnostic, position: &TransactionSet) -> Result<(), Diagnostic> {
         let current = Some((error.clone(), position.clone()));
         self.reads = match error.code {
-            ErrorCode::BrokenBinlogStream if self.last == current && age < Self::AGE_MAX => self.reads + 1,
+            ErrorCode::BrokenBinlogStream if self.last == current => self.reads + 1,
             ErrorCode::BrokenBinlogStream => 1,
             _ => 0,
         };
@@ -133,24 +129,23 @@ mod tests {
 
     #[test]
     fn only_three_identical_failures_in_a_row_mean_a_corrupt_log() {
-        let first_stop = |reads: &[(ErrorCode, &str, u64, u64)]| {
+        let first_stop = |reads: &[(ErrorCode, &str, u64)]| {
             let mut damage = RepeatedDamage::default();
-            reads.iter().position(|&(code, found, last_applied, age_s)| {
+            reads.iter().position(|&(code, found, last_applied)| {
                 let error = Diagnostic::new(code, "binary log", found, "", "");
                 let applied = format!("00000000-0000-0000-0000-000000000001:1-{last_applied}");
                 let position = TransactionSet::parse(&applied).unwrap();
-                damage.observe(error, &position, Duration::from_secs(age_s)).is_err()
+                damage.observe(error, &position).is_err()
             })
         };
         let broken = ErrorCode::BrokenBinlogStream;
-        let same = (broken, "a wrong checksum", 5, 1);
-        let other_code = (ErrorCode::NotReplicable, "a wrong checksum", 5, 1);
-        let other_damage = (broken, "a short event", 5, 1);
-        let after_progress = (broken, "a wrong checksum", 6, 1);
-        let much_later = (broken, "a wrong checksum", 5, 60);
+        let same = (broken, "a wrong checksum", 5);
+        let other_code = (ErrorCode::NotReplicable, "a wrong checksum", 5);
+        let other_damage = (broken, "a short event", 5);
+        let after_progress = (broken, "a wrong checksum", 6);
         assert_eq!(first_stop(&[same; 3]), Some(2));
         assert_eq!(first_stop(&[other_code; 3]), None);
-        for other in [other_code, other_damage, after_progress, much_later] {
+        for other in [other_code, other_damage, after_progress] {
             assert_eq!(first_stop(&[same, same, other, same]), None, "{other:?}");
         }
     }

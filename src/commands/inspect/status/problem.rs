@@ -5,7 +5,7 @@ use peer_cluster::health::evaluation::{ComparisonState, JobSituation};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
-use peer_replication::job::advice::{END_LOCK_HOLDER, REPLACES_ROWS};
+use peer_replication::job::advice::REPLACES_ROWS;
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
@@ -239,7 +239,16 @@ fn busy(view: &StatusView) -> Option<Problem> {
     }
     let detail = redactable!("the target has been {} for {time}", work.what);
     Some(match &view.sink.work.waits_for {
-        Some(_) => Problem::new("the target may be waiting for a lock", detail, END_LOCK_HOLDER),
+        // The job's account cannot see the locks, so the target may merely be slow.
+        Some(_) => Problem::new(
+            "the target may be waiting for a lock",
+            detail,
+            Action::manual(
+                "only if information_schema.INNODB_TRX or SHOW PROCESSLIST on the target shows the job waiting for a lock, \
+                 end the session that holds it",
+            )
+            .note("This rolls back that session's transaction."),
+        ),
         None => Problem::new("the target is slow to commit", detail, "check the target's load and disk"),
     })
 }
