@@ -148,6 +148,10 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 .flatten()
                 .find(|secret| secret.name == *name)
                 .unwrap_or_default();
+            if before.problem.is_some() {
+                // Overwriting a file that cannot be read would discard its pins and limits.
+                store.endpoints(name).map_err(|error| refuse(name, &error))?;
+            }
             let trust = if *uses == [SecretUse::Mask] {
                 ServerTrust::default()
             } else {

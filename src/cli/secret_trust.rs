@@ -1,5 +1,6 @@
 //! The options of `peer secret` that say how a secret's server is reached and recognized.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -35,7 +36,6 @@ impl TrustFlags {
     /// changing a password does not change who may receive it.
     pub(super) fn resolve(&self, name: &str, endpoints: &[String], before: &ListedSecret) -> Result<ServerTrust, CommandError> {
         let has_same_endpoints = before.endpoints == endpoints;
-        let has_new_endpoint = endpoints.iter().any(|endpoint| !before.endpoints.contains(endpoint));
         let mut trust = ServerTrust::default();
         if let (Some(path), Some(user)) = (&self.socket, &self.socket_user) {
             if endpoints.len() > 1 {
@@ -62,13 +62,13 @@ impl TrustFlags {
             trust = before.trust.clone();
         } else if before.trust.ca.is_some() {
             trust.ca.clone_from(&before.trust.ca);
-        } else if !before.trust.certificates.is_empty() && !has_new_endpoint {
-            trust.certificates.clone_from(&before.trust.certificates);
-            terminal::eprint_line(&format!(
-                "The pinned certificates are kept. To replace them, run `peer secret trust {name}`."
-            ));
-        } else {
+        } else if before.trust.certificates.is_empty() {
             trust.certificates = fetch_certificates(endpoints, name)?;
+        } else if has_same_endpoints {
+            trust.certificates.clone_from(&before.trust.certificates);
+            terminal::eprint_line("The pinned certificates are kept. To replace them, pass --certificate.");
+        } else {
+            trust.certificates = rebind_pins(name, endpoints, before)?;
         }
         trust.cleartext = self.cleartext.unwrap_or(before.trust.cleartext && has_same_endpoints);
         Ok(trust)
@@ -109,6 +109,35 @@ impl CaFlags {
         }
         Ok(Some(ca))
     }
+}
+
+/// Returns the pins of a secret whose endpoints change. Only a new endpoint is trusted on first use.
+///
+/// # Errors
+/// A remaining endpoint presents none of the old pins. A secret does not record which pin belongs to which endpoint, so keeping them
+/// all would trust a removed server.
+fn rebind_pins(name: &str, endpoints: &[String], before: &ListedSecret) -> Result<Vec<String>, CommandError> {
+    let (known, new): (Vec<_>, Vec<_>) = endpoints
+        .iter()
+        .cloned()
+        .partition(|endpoint| before.endpoints.contains(endpoint));
+    let runtime = command_runtime()?;
+    let mut pins = BTreeSet::new();
+    for endpoint in &known {
+        let presented =
+            host_and_port(endpoint).and_then(|(host, port)| runtime.block_on(server_certificate(&host, port)).ok()?);
+        let Some(pin) = presented.filter(|pin| before.trust.certificates.contains(pin)) else {
+            return Err(CommandError::local(
+                &format!("secret `{name}`"),
+                &format!("{endpoint} did not present a pinned certificate"),
+                "",
+                "repeat the command with --certificate sha256:… for each fingerprint; `peer secret list --json` shows the current ones",
+            ));
+        };
+        pins.insert(pin);
+    }
+    pins.extend(fetch_certificates(&new, name)?);
+    Ok(pins.into_iter().collect())
 }
 
 /// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.

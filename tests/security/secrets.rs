@@ -1,6 +1,9 @@
 //! Nothing gets out: rows on the link without the key (P8), passwords to those they are not for, and nothing gets into the target
 //! behind the source's words. Relays and fake servers play the attacker.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
 use peer_mysql::authentication::Identity;
 use peer_mysql::connector::Connector;
 use peer_mysql::session::Session;
@@ -8,7 +11,7 @@ use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use support::accounts;
 use support::cluster::TestCluster;
 use support::fake_server::{FakeServer, RewritingProxy};
-use support::peers::{PeerGroup, unused_address};
+use support::peers::{PeerGroup, peer_command, unused_address};
 use support::relay::Relay;
 use support::servers::servers;
 
@@ -361,4 +364,46 @@ fn submit_with_false_options(cluster: &TestCluster, evil: &str) -> String {
         .any()
         .cli(&["submit", &file, "--no-check", "--wait", "--timeout", "30s"]);
     String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_replacing_a_secret_trusts_no_impostor_and_no_removed_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("secrets/db.toml");
+    let set = |options: &str| {
+        let mut command = peer_command();
+        command.args(["secret", "set", "db", "--data-dir"]).arg(folder.path());
+        let password = folder.path().join("password");
+        fs::write(&password, "password").unwrap();
+        let output = command
+            .args(options.split(' '))
+            .stdin(fs::File::open(password).unwrap())
+            .output()
+            .unwrap();
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(String::from_utf8(output.stderr).unwrap())
+    };
+    let pair = [servers().source, servers().target];
+    let pinned = || pair.map(|server| fs::read_to_string(&file).unwrap().contains(&server.certificate()));
+    let first = format!("--for 127.0.0.1:{}", pair[0].port);
+    let both = format!("{first} --for 127.0.0.1:{}", pair[1].port);
+
+    // With this pin, the real server is the impostor.
+    set(&format!("{first} --certificate sha256:{}", "0".repeat(64))).unwrap();
+    set(&first).unwrap();
+    assert!(set(&both).unwrap_err().contains("--certificate"));
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
+    assert!(set(&first).unwrap_err().contains("chmod 600"));
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(pinned(), [false, false]);
+
+    set(&format!("{both} --certificate sha256:{}", pair[0].certificate())).unwrap();
+    for (endpoints, expected) in [(&first, [true, false]), (&both, [true, true]), (&first, [true, false])] {
+        set(endpoints).unwrap();
+        assert_eq!(pinned(), expected, "{endpoints}");
+    }
 }

@@ -533,8 +533,7 @@ impl SecretStore {
         self.check_folder()?;
         let found = fs::symlink_metadata(file).map_err(|error| unusable(file, &error.to_string(), "check its owner and mode"))?;
         if !found.is_file() {
-            let fix = "create a regular file with `peer secret set`; the `password_file` setting in that file can refer to any \
-                other file";
+            let fix = "move it away, and run `peer secret set`, whose --password-file can name any other file";
             return Err(unusable(file, "the path is a symbolic link or is not a regular file", fix));
         }
         let (text, opened) = read_text(file, 0o077)?;
