@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use super::{LIMIT, PrintedFix, filled};
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
+use crate::support::fake_server::RewritingProxy;
 use crate::support::guard;
 use crate::support::peers::peer_command;
 use crate::support::servers::{self, Server, servers};
@@ -111,6 +113,19 @@ fn peer1068_table_with_another_collation_is_replaced() {
     copy.cluster
         .on_target(&[EMPTY_TABLE, "ALTER TABLE {}.t MODIFY v TEXT COLLATE utf8mb4_bin"]);
     copy.recover("PEER1068");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn copy_that_loses_its_target_at_the_final_fence_is_repeated() {
+    let mut copy = CopyCommand::new(&[]);
+    let proxy = RewritingProxy::slow(servers().target.port, Duration::ZERO);
+    copy.arguments[1] = format!("mysql://root@127.0.0.1:{}?tls=disabled", proxy.port);
+    proxy.cut_at(Some("stop --fence on"));
+    let fix = copy
+        .fail("PEER1068")
+        .follow("both servers are reachable", || proxy.cut_at(None));
+    copy.finish(&fix);
 }
 
 #[test]

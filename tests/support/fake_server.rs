@@ -123,9 +123,15 @@ mwIDAQAB\n\
 /// A relay before a real server that says other words instead of some of its own, of the same length, or speaks slowly.
 pub struct RewritingProxy {
     pub port: u16,
+    cut_at: Arc<Mutex<Option<&'static str>>>,
 }
 
 impl RewritingProxy {
+    /// Closes every connection on which the client sends this text, before the server receives it. `None` ends the fault.
+    pub fn cut_at(&self, text: Option<&'static str>) {
+        *self.cut_at.lock().unwrap() = text;
+    }
+
     pub fn start(to: u16, instead_of: &str, says: &str) -> Self {
         assert_eq!(instead_of.len(), says.len(), "packets keep their length");
         Self::relay(to, [instead_of.into(), says.into()], Duration::ZERO)
@@ -140,22 +146,41 @@ impl RewritingProxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let words = Arc::new(words);
+        let cut_at = Arc::new(Mutex::new(None));
+        let proxy = Self {
+            port,
+            cut_at: cut_at.clone(),
+        };
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", to)) else {
                     continue;
                 };
-                let (mut asks, mut asked) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-                std::thread::spawn(move || {
-                    drop(std::io::copy(&mut asks, &mut asked));
-                    drop(asked.shutdown(std::net::Shutdown::Both));
-                });
+                let from = client.try_clone().unwrap();
+                let to = server.try_clone().unwrap();
+                let cut_at = cut_at.clone();
+                std::thread::spawn(move || pass_requests(from, to, &cut_at));
                 let words = words.clone();
                 std::thread::spawn(move || pass(server, client, &words, pause));
             }
         });
-        Self { port }
+        proxy
     }
+}
+
+fn pass_requests(mut client: TcpStream, mut server: TcpStream, cut_at: &Mutex<Option<&str>>) {
+    let mut buffer = vec![0; 1 << 16];
+    while let Ok(size @ 1..) = client.read(&mut buffer) {
+        let request = &buffer[..size];
+        let is_cut = cut_at
+            .lock()
+            .unwrap()
+            .is_some_and(|text| String::from_utf8_lossy(request).contains(text));
+        if is_cut || server.write_all(request).is_err() {
+            break;
+        }
+    }
+    drop(server.shutdown(std::net::Shutdown::Both));
 }
 
 /// Answers of a few kilobytes arrive whole, which is all that tests let be changed.
