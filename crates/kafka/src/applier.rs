@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
 use peer_flow::timer::ticker;
+use peer_replication::contract::{Reaction, TableEvent};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
-use peer_replication::job::LargeTransaction;
 use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
+use peer_replication::job::{KindGroup, LargeTransaction};
 use peer_replication::stream::{
     BinlogPosition, Chunk, CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Fingerprint, Item, Progress, ScopeChange,
     TransactionId, TransactionSet, TxnPart,
 };
 use peer_replication::text::format_time;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableKind, TableSchema};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -29,7 +30,7 @@ use crate::meta_topic::now_us;
 use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
 use crate::state::split::ChangeCounts;
-use crate::state::table_changes::{affected_tables, after_ddl, after_scope_change, changes_keys};
+use crate::state::table_changes::{affected_tables, after_ddl, after_scope_change, changes_keys, decide};
 
 /// Minimum interval between the starts of two commits, unless the group is full. It limits the load on the brokers (a guess).
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
@@ -102,6 +103,9 @@ impl<'a> KafkaApplier<'a> {
         report: &'a SinkReporter,
     ) -> Result<Self, KafkaError> {
         report.meter().scope(owner.progress().scope.as_deref());
+        report
+            .meter()
+            .set_table_kinds(KindGroup::all(&owner.progress().tables, |_| TableKind::Topic));
         let written = owner.partitions();
         let (publisher, deferred_error) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
             Ok(publisher) => (publisher, None),
@@ -413,7 +417,7 @@ impl<'a> KafkaApplier<'a> {
         // When a keyless table is copied again, its rows do not replace the earlier records, so publish a truncate record first.
         let is_known = |table: &TableSchema| self.owner.progress().tables.iter().any(|known| known.name == table.name);
         for id in ids_of(&next.tables, |table| is_new(table) && table.key.is_none() && is_known(table)) {
-            self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+            self.publisher.encode(|encoder, out| encoder.revoke(id, &source, out))?;
         }
         self.commit_tables(next).await
     }
@@ -443,7 +447,7 @@ impl<'a> KafkaApplier<'a> {
         }
         self.publisher = Publisher::open(self.client, self.sink, &tables, &written).await?;
         if !ddl.is_preparatory() {
-            self.encode_schema_change(&ddl, &next, copied, is_skipped)?;
+            self.encode_schema_change(&ddl, &next, &copied, is_skipped)?;
         }
         if !ddl.has_rows() {
             self.group.gtids.add(&ddl.gtid);
@@ -458,7 +462,7 @@ impl<'a> KafkaApplier<'a> {
         &mut self,
         ddl: &Ddl,
         next: &Progress,
-        mut emptied: Vec<TableName>,
+        copied: &[TableName],
         is_skipped: bool,
     ) -> Result<(), KafkaError> {
         let before = self.owner.progress();
@@ -493,15 +497,22 @@ impl<'a> KafkaApplier<'a> {
             self.publisher
                 .encode(|encoder, out| encoder.schema_change(&event, &source, out))?;
         }
-        for table in &emptied {
+        for table in copied {
             warn!(gtid = %ddl.gtid, %table, "a table is being copied again; consumers receive no deletes for rows that the table \
                 no longer has");
         }
+        let truncatable = |names: &[TableName]| {
+            ids_of(&next.tables, |table| {
+                names.contains(&table.name) && decide(next, table, TableEvent::Truncate) == Reaction::Apply
+            })
+        };
         if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
-            emptied.push(table.clone());
+            for id in truncatable(std::slice::from_ref(table)) {
+                self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+            }
         }
-        for id in ids_of(&next.tables, |table| emptied.contains(&table.name)) {
-            self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+        for id in truncatable(copied) {
+            self.publisher.encode(|encoder, out| encoder.revoke(id, &source, out))?;
         }
         Ok(())
     }
@@ -513,6 +524,7 @@ impl<'a> KafkaApplier<'a> {
         let progress = self.owner.progress();
         meter.started(progress.executed.gtids(), &progress.copy);
         meter.scope(progress.scope.as_deref());
+        meter.set_table_kinds(KindGroup::all(&progress.tables, |_| TableKind::Topic));
         self.report_commit();
         Ok(())
     }

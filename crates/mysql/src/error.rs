@@ -160,14 +160,6 @@ pub enum Error {
         /// The name of this kind of change in `on_ddl`.
         kind: &'static str,
     },
-    /// A schema change on one shard conflicts with the definition of another shard that is merged into the same table. No part of
-    /// the change was applied.
-    ShardsDisagree {
-        gtid: String,
-        statement: Redactable,
-        /// Explanation that names both shards.
-        reason: Redactable,
-    },
     /// An operator skipped a schema change that later rows depend on. No part of it was applied.
     NotSkippable {
         gtid: String,
@@ -407,7 +399,6 @@ impl Error {
             | Self::DdlFailed { .. }
             | Self::UniqueKeysBlock { .. }
             | Self::DdlWaits { .. }
-            | Self::ShardsDisagree { .. }
             | Self::NotSkippable { .. }
             | Self::BadRow { .. } => Disposition::Fatal,
         }
@@ -629,13 +620,6 @@ impl Error {
                 statement,
                 &redactable!("waits: `on_ddl` pauses for {kind}"),
                 Remedy::Approve,
-            ),
-            Self::ShardsDisagree { gtid, statement, reason } => schema_change(
-                ErrorCode::DdlPaused,
-                gtid,
-                statement,
-                &redactable!("waits: {}", reason),
-                "on the target, change the column to a type that can store the values of both shards",
             ),
             Self::NotSkippable { gtid, statement, reason } => schema_change(
                 ErrorCode::DdlNotSkippable,

@@ -18,6 +18,7 @@
 //! | May the job start, and which privileges does it need? | [`check`], [`secret`] |
 //! | Which tables, columns and rows does it replicate? | [`scope`] |
 //! | How are copied rows merged with concurrent changes? | [`copy`], and [`resync`] for a table that already has rows |
+//! | What may it do to a target table? | [`contract`] |
 //! | What does a schema change mean for the target? | [`ddl`] |
 //! | How are items encoded, and how fast may they be sent? | [`wire`], [`link`] |
 //! | Who may write, and which transactions may be combined or run in parallel? | [`ownership`], [`apply`] |
@@ -31,6 +32,7 @@
 pub mod apply;
 pub mod backoff;
 pub mod check;
+pub mod contract;
 pub mod copy;
 pub mod cutover;
 pub mod ddl;

@@ -14,20 +14,20 @@ use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::error::FlowError;
 use peer_flow::sink::Applied;
 use peer_flow::timer::ticker;
+use peer_mysql::credentials;
 use peer_mysql::error::Error;
 use peer_mysql::sink::ownership::{Ownership, ReportKind};
+use peer_mysql::sink::refresh_contracts;
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::verify::export;
-use peer_mysql::{credentials, preflight};
-use peer_replication::check::overlap::{Certainty, JobTableInfo};
+use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
 use peer_replication::ddl::mask_guard;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::{ExistingTable, JobSpec, MysqlSink, SinkStatus, Task};
-use peer_replication::resync::ownership::{OtherWriters, OwnedRows, assume_unknown_history, skips_writes};
+use peer_replication::job::{JobSpec, MysqlSink, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::verify::{
     ExtraRows, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, Verdict, VerifyReport, VerifyRequest, query_timeout,
@@ -41,7 +41,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::job_overlap::writers_of_cluster;
 use crate::actors::verify::verifications::POLL_INTERVAL;
 use crate::actors::verify::{findings, repair};
 use crate::transport::message::{Request, Response};
@@ -183,7 +182,7 @@ async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) 
     let fault = |error: FlowError| error.diagnostic();
     let mut tables = answer.map_err(fault)?.definitions;
     for table in &mut tables {
-        assume_unknown_history(table, sink.skips_truncate() || sink.existing_table == ExistingTable::Merge);
+        table.set_contract(sink.role(), sink.history_of_existing_rows());
     }
     Ok(tables)
 }
@@ -476,17 +475,13 @@ pub(super) async fn begin(
             "correct --table, or omit it to compare all tables",
         ));
     }
-    let shard = |table: &TableSchema| (table.target_name().clone(), (table.name.clone(), table.is_merged()));
-    let shards = tables.iter().map(shard).into_group_map();
-    let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
-    let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
-    let own: Vec<_> = tables.iter().map(|table| JobTableInfo::from_table(table)).collect();
-    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
-    let shared = target.shared_tables(job).await.map_err(|error| error.diagnostic())?;
-    let of_target = preflight::writers(peer.me().connector(), spec, &own)
+    let mut tables = tables;
+    Box::pin(refresh_contracts(peer.me().connector(), spec, job, &mut tables))
         .await
         .map_err(|error| error.diagnostic())?;
-    let writers = [of_target, writers_of_cluster(peer.jobs(), spec, &own).await].concat();
+    let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
+    let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
+    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
     let scope = spec.scope();
     // A table whose resync has begun but not ended is left out of the comparison.
     let begun = target.scope(job).await.map_err(|error| error.diagnostic())?;
@@ -500,19 +495,10 @@ pub(super) async fn begin(
             .flat_map(|before| &before.tables)
             .find(|known| known.source == name && !(known.is_done && known.failure.is_some()));
         let is_copied = copy.iter().all(|row| row.table != table.name || row.is_complete());
-        let target = table.target_name();
-        let siblings = shards[target].iter().filter(|(other, _)| *other != table.name);
-        let foreign = writers.iter().filter(|writer| {
-            (writer.is_merged || writer.certainty == Certainty::Writes) && writer.target.eq_ignore_ascii_case(&target.to_string())
-        });
-        let others: Vec<bool> = (siblings.map(|(_, is_merged)| *is_merged))
-            .chain(foreign.map(|writer| writer.is_merged))
-            .chain(shared.get(target).copied())
-            .collect();
-        let extra_rows = match OwnedRows::new(table, OtherWriters::new(table, &others, spec.has_loop_guard())) {
-            OwnedRows::All => ExtraRows::All,
-            OwnedRows::Matching(_) => ExtraRows::InFilter,
-            OwnedRows::None => ExtraRows::None,
+        let extra_rows = match (surplus_reaction(table), table.contract().boundary()) {
+            (Reaction::Skip, _) => ExtraRows::None,
+            (_, Some(_)) if table.transforms().origin_filter().is_none() => ExtraRows::InFilter,
+            _ => ExtraRows::All,
         };
         TableResult {
             target: table.on_target().name.to_string(),
@@ -559,7 +545,7 @@ fn exclusion_reason(
         Some("the table is still being copied")
     } else if request.definitions_only {
         None
-    } else if skips_writes(table) {
+    } else if skipped_writes(table).is_some() {
         Some("the job skips inserts or updates (filter.skip)")
     } else if extra_rows == ExtraRows::None && table.key.is_none() {
         Some("the table has no key, and has rows that the job does not own")

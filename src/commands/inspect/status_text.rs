@@ -451,6 +451,14 @@ fn write_commits(line: &mut String, view: &StatusView, width: u16) {
         );
         write_wrapped(line, "commits", &text, width);
     }
+    for group in &view.details.table_kinds {
+        let shown = &group.tables[..group.tables.len().min(LIST_MAX)];
+        let more = match group.count.saturating_sub(shown.len()) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        write_wrapped(line, "kind", &format!("{}: {}{more}", group.kind, shown.join(", ")), width);
+    }
     for table in view.details.row_by_row.iter().take(LIST_MAX) {
         let text = format!(
             "{} changes to {}.{} applied individually, the last {} ago: {}",

@@ -496,6 +496,9 @@ fn format_mapping(table: &TablePlan) -> String {
     if let Some(filter) = &table.filter {
         words.push_str(&format!(" where {filter}"));
     }
+    if table.topic.is_none() {
+        words.push_str(&format!(" [{}]", table.kind));
+    }
     words
 }
 
@@ -736,6 +739,7 @@ mod tests {
                 peers: 3,
             },
             tables: Some(vec![TablePlan {
+                kind: peer_schema::table::TableKind::Mirror,
                 topic: None,
                 source: "shop.orders".into(),
                 target: "dr.orders".into(),

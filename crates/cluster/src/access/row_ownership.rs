@@ -27,7 +27,12 @@ impl ExistingRows {
         if spec.selection.rules.iter().any(|rule| rule.merge) {
             return Self::Kept("`merge`");
         }
-        if spec.selection.rules.iter().any(|rule| rule.transforms.has_origin()) {
+        if spec
+            .selection
+            .rules
+            .iter()
+            .any(|rule| rule.transforms.add.values().any(|column| column.is_origin))
+        {
             return Self::Kept("an origin column");
         }
         if !matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {

@@ -13,8 +13,8 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Epoch, NodeId, Seq};
 use peer_replication::job::{
-    Activity, CopySuspension, DurablePosition, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus,
-    TableCopyState, TableProgress,
+    Activity, CopySuspension, DurablePosition, KindGroup, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase,
+    SinkStatus, TableCopyState, TableProgress,
 };
 use peer_replication::link::{RecentRate, WaitClock};
 use peer_replication::scope::JobScope;
@@ -292,6 +292,10 @@ impl SinkMeter {
     /// Records the scope that was used to create and copy the target's tables.
     pub fn scope(&self, scope: Option<&JobScope>) {
         self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
+    }
+
+    pub fn set_table_kinds(&self, kinds: Vec<KindGroup>) {
+        self.state.lock().status.details.table_kinds = kinds;
     }
 
     /// Records transactions that contain no changes for the job. Only their position has to be committed.

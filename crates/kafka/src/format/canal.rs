@@ -107,7 +107,8 @@ impl Envelope for CanalEnvelope {
             ControlEvent::SchemaChange(event, tables) if self.spec.schema_changes && event.kind != DdlKind::Truncate => {
                 out.extend(tables.iter().map(|table| ddl_record(table, event.kind, event.sql, source)));
             }
-            ControlEvent::Truncate(table) if self.spec.schema_changes => {
+            ControlEvent::Truncate(_) if !self.spec.schema_changes => {}
+            ControlEvent::Truncate(table) | ControlEvent::Revoke(table) => {
                 let sql = format!("TRUNCATE TABLE {}", table.name().quoted());
                 out.push(ddl_record(table, DdlKind::Truncate, &sql, source));
             }

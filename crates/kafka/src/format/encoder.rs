@@ -6,7 +6,7 @@
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnRole, SchemaId, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::format::canal::CanalEnvelope;
 use crate::format::debezium::envelope::DebeziumEnvelope;
@@ -205,11 +205,23 @@ impl Encoder {
     /// The table is unknown, or the record is too large.
     pub fn truncate(&mut self, table: SchemaId, source: &RecordSource<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
         let table = table_of(&self.tables, table)?;
-        // The record would tell consumers to discard the rows of every origin.
-        if table.schema().column_with(ColumnRole::Origin).is_some() {
-            return Ok(());
-        }
         self.output.control(ControlEvent::Truncate(table), &source.for_ddl(), out)
+    }
+
+    /// Like `truncate`, before a table is published again. For a keyless table, no setting suppresses the record.
+    pub(crate) fn revoke(
+        &mut self,
+        table: SchemaId,
+        source: &RecordSource<'_>,
+        out: &mut Vec<Record>,
+    ) -> Result<(), FormatError> {
+        let table = table_of(&self.tables, table)?;
+        let event = if table.schema().key.is_none() {
+            ControlEvent::Revoke(table)
+        } else {
+            ControlEvent::Truncate(table)
+        };
+        self.output.control(event, &source.for_ddl(), out)
     }
 
     /// Appends a heartbeat record, if heartbeats are enabled.

@@ -148,5 +148,7 @@ pub(crate) enum ControlEvent<'a> {
     /// A DDL statement, and the encoder's `RecordTable` for each table in the statement's `named_tables`.
     SchemaChange(&'a SchemaEvent<'a>, &'a [&'a RecordTable]),
     Truncate(&'a RecordTable),
+    /// A keyless table is published again. Without a truncate record, consumers would have every row twice.
+    Revoke(&'a RecordTable),
     Heartbeat,
 }

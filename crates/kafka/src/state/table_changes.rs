@@ -3,6 +3,7 @@
 //! Used by `applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
 //! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
 
+use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change::mismatch_reason;
@@ -11,7 +12,7 @@ use peer_replication::scope::TableSelector;
 use peer_replication::stream::{CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, ScopeChange, key_differs};
 use peer_schema::definition::{Circumstances, TableChange, row_risk};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableSchema, reshape};
+use peer_schema::table::{TableKind, TableSchema, reshape};
 
 /// Returns the progress after a schema change, and the tables that must be copied again.
 ///
@@ -100,8 +101,12 @@ fn apply(
         (DdlStep::Create { .. }, Some(table)) => outcome.put(table),
         (DdlStep::Execute { table: name, .. } | DdlStep::Swap { table: name, .. }, Some(new)) => {
             let has_other_rows = outcome.table(name).is_some_and(|old| {
-                let is_unknown = has_unpredictable_rows(step, ddl, outcome, old, &new);
-                is_unknown || (is_half_copied(name) && key_differs(old, &new))
+                let event = if has_unpredictable_rows(step, ddl, outcome, old, &new) {
+                    TableEvent::UnsafeChange
+                } else {
+                    TableEvent::SafeChange
+                };
+                decide(before, old, event) == Reaction::Resync || (is_half_copied(name) && key_differs(old, &new))
             });
             copied.extend(has_other_rows.then(|| name.clone()));
             outcome.invalidate_ghosts(name);
@@ -177,4 +182,22 @@ fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a TableSch
 
 fn copy_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a CopyRow> {
     progress.copy.iter().find(|row| row.table == *name)
+}
+
+/// Returns the reaction to an event in `table`, one of the job's tables in `progress`.
+pub(crate) fn decide(progress: &Progress, table: &TableSchema, event: TableEvent) -> Reaction {
+    let is_shared = table
+        .map
+        .as_ref()
+        .is_some_and(|map| map.merge || map.transforms.origin_filter().is_some())
+        || progress
+            .tables
+            .iter()
+            .any(|other| other.name != table.name && other.target_name() == table.target_name());
+    let occupancy = if is_shared { Occupancy::Shards } else { Occupancy::Exclusive };
+    Tenancy {
+        kind: TableKind::Topic,
+        occupancy,
+    }
+    .decide(event)
 }

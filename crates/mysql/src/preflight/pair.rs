@@ -365,6 +365,7 @@ mod tests {
             TableFacts {
                 source: name.clone(),
                 target: name,
+                kind: peer_schema::table::TableKind::Mirror,
                 columns: Vec::new(),
                 collation: None,
                 schema_collation: None,

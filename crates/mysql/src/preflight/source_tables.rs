@@ -15,7 +15,7 @@ use peer_schema::definition::literal::Literal;
 use peer_schema::quote;
 use peer_schema::row::cascade::find_deep_cascade;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, TableKind, TableSchema};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
@@ -104,7 +104,7 @@ pub(super) async fn check(
                 schema.schema_collation = schema_collations.get(&schema.name.schema).cloned();
                 tables
                     .usable
-                    .push(facts(&schema, table, collations.get(&table.name).cloned().flatten()));
+                    .push(facts(&schema, spec, collations.get(&table.name).cloned().flatten()));
                 schemas.push(schema);
             }
             Err(faults) => findings.extend(faults),
@@ -180,11 +180,12 @@ fn unlogged_cascade(table: &TableSchema) -> Option<Diagnostic> {
     ))
 }
 
-fn facts(table: &TableSchema, chosen: &SelectedTable, collation: Option<String>) -> TableFacts {
+fn facts(table: &TableSchema, spec: &JobSpec, collation: Option<String>) -> TableFacts {
     let on_target = table.on_target();
     TableFacts {
         source: table.name.clone(),
-        target: chosen.to.clone(),
+        target: table.target_name().clone(),
+        kind: TableKind::from_rule(table, spec.target_role()),
         columns: on_target.columns.clone(),
         collation,
         schema_collation: table.schema_collation.clone(),

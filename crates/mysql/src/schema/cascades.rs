@@ -4,10 +4,11 @@
 //! The rules are applied by preflight, by `source::tables` when a job starts or resumes, and by
 //! `stages::source_flow` after a schema change. This module changes nothing.
 
+use peer_replication::contract::repeats_cascades;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::scope::is_helper_table;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Cascade, TableMap, TableSchema};
+use peer_schema::table::{Cascade, TableSchema};
 
 use crate::error::Error;
 use crate::session::Session;
@@ -41,7 +42,6 @@ pub(crate) fn unsupported_reason(
     if is_helper_table(&cascade.parent.table) && !is_chosen(&cascade.parent) {
         return None;
     }
-    let has_all_rows = |table: &TableSchema| table.map.as_deref().is_none_or(TableMap::allows_cascades);
     // An index that also covers an omitted column does not exist on the target.
     let has_referenced_columns = |parent: &TableSchema| {
         let has_index = |table: &TableSchema| {
@@ -53,12 +53,12 @@ pub(crate) fn unsupported_reason(
     };
     let parent = tables.iter().find(|table| table.name == cascade.parent);
     match parent {
-        Some(parent) if !has_all_rows(parent) || !has_referenced_columns(parent) => Some(format!(
+        Some(parent) if !repeats_cascades(parent) || !has_referenced_columns(parent) => Some(format!(
             "the job does not replicate the rows and the key of {} unchanged",
             parent.name
         )),
         None if !is_chosen(&cascade.parent) => Some(format!("{} is not in the job", cascade.parent)),
-        _ if !has_all_rows(child) || child.map.as_ref().is_some_and(|map| map.parent(&cascade.parent).is_none()) => {
+        _ if !repeats_cascades(child) || child.map.as_ref().is_some_and(|map| map.parent(&cascade.parent).is_none()) => {
             Some("the job does not replicate the table's rows and that key unchanged".into())
         }
         Some(_) | None => None,

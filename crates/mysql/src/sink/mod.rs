@@ -28,6 +28,7 @@ pub mod writer;
 pub use committer::Committer;
 pub use owner::Owner;
 pub use table_manager::TableManager;
+pub use tables::contracts::refresh_contracts;
 pub use target::Target;
 pub use target_server::{TargetServers, TargetSpec};
 pub use target_tables::TargetTables;

@@ -12,6 +12,7 @@ use peer_replication::job::database::address;
 use peer_replication::ownership::{AcquireRequest, FenceRow};
 use peer_replication::stream::Origin;
 use peer_schema::quote;
+use peer_schema::table::TargetRole;
 
 use crate::connector::Database;
 use crate::error::Error;
@@ -108,6 +109,14 @@ impl Owner {
     pub(crate) fn set_source(&mut self, server_uuid: &str) {
         if self.has_loop_guard() {
             self.origin = Origin::default().through(server_uuid).signed(self.origin.key());
+        }
+    }
+
+    pub(crate) fn target_role(&self) -> TargetRole {
+        if self.has_loop_guard() {
+            TargetRole::Active
+        } else {
+            TargetRole::Replica
         }
     }
 

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::future::try_join_all;
 use itertools::Itertools;
 use peer_replication::apply::Group;
+use peer_replication::contract::{Reaction, TableEvent, surplus_reaction};
 use peer_replication::copy::deferred_indexes;
 use peer_replication::diagnostic::Action;
 use peer_replication::ids::Seq;
 use peer_replication::job::ExistingTable;
-use peer_replication::resync::ownership::{self, OtherWriters};
 use peer_replication::stream::{CopyPlan, CopyRow, ExistingRowsAction, Progress};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, RowProvenance, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -24,7 +24,7 @@ use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::Committer;
 use crate::sink::resync::preparation::{self, PreparedTable};
 use crate::sink::tables::create::{self, Content};
-use crate::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
+use crate::sink::tables::{cascade_check, contracts, counters, ddl_session, shared, triggers};
 use crate::sink::target_tables::{TargetTables, unknown_table};
 
 /// Maximum number of sessions that create tables at once. Most of the time of a CREATE TABLE is spent waiting for the disk.
@@ -142,6 +142,11 @@ impl<'a> TableManager<'a> {
         let mut prepared = Vec::new();
         for at in 0..tables.len() {
             if new.contains(&at) {
+                contracts::take_on_empty(
+                    &mut tables[at],
+                    self.committer.owner().target_role(),
+                    self.tables.existing_rows(),
+                );
                 prepared.push(PreparedTable {
                     is_new: copied.contains(&at),
                     ..PreparedTable::default()
@@ -164,14 +169,15 @@ impl<'a> TableManager<'a> {
         let server = owner.flavor().server();
         let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
         let existing = inspect::collations(&mut *owner.control().await?, &names).await?;
-        let shared = shared::possibly_shared(owner, &names).await?;
+        let meta = owner.meta().clone();
+        let job = owner.job().clone();
+        let shared = shared::possibly_shared(&mut *owner.control().await?, &meta, &job, &names).await?;
         let mut missing = Vec::new();
         for (at, table) in tables.iter().enumerate() {
             let mut table = table.clone();
             table.choose_plain_columns(server);
-            let is_own = !table.is_merged() && !table.transforms().has_origin() && !shared.contains(&names[at]);
             let is_simple = table.state.plain_columns.is_empty() && create::require_features(&table.on_target(), server).is_ok();
-            if is_own && is_simple && !existing.contains_key(&names[at]) {
+            if is_simple && !shared.contains(&names[at]) && !existing.contains_key(&names[at]) {
                 missing.push((at, table.on_target().into_owned()));
             }
         }
@@ -217,8 +223,18 @@ impl<'a> TableManager<'a> {
         shared::check(source, &others)?;
         // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
         let known = &progress.get().tables;
-        let has_origin = source.transforms().has_origin();
-        let has_other_rows = has_origin || source.is_merged() || others.iter().any(|other| other.may_have_rows(known));
+        let has_origin = source.transforms().origin_filter().is_some();
+        let declares_merge = source.map.as_ref().is_some_and(|map| map.merge);
+        let has_other_rows = has_origin || declares_merge || others.iter().any(|other| other.may_have_rows(known));
+        let is_abandoned = progress.get().catalog.is_abandoned(source);
+        let mut existing_rows = self.tables.existing_rows().clone();
+        // An origin column, and the job's own record, say whose the rows are.
+        if has_origin || is_abandoned {
+            existing_rows.provenance = RowProvenance::Own;
+        }
+        let role = owner.target_role();
+        let has_own_rows = contracts::take_on(session.session(), source, role, existing_rows.clone()).await?;
+        session.rollback().await?;
         let content = if is_copied && !has_other_rows {
             Content::Empty
         } else {
@@ -226,22 +242,32 @@ impl<'a> TableManager<'a> {
         };
         let existing = match self.tables.existing_table() {
             // The rows with the table's origin are the job's, and no others are.
-            _ if has_origin && is_copied && shared::has_own_rows(&mut *owner.control().await?, source).await? => {
-                ExistingTable::Sync
-            }
+            _ if has_origin && is_copied && has_own_rows => ExistingTable::Sync,
             _ if has_origin => ExistingTable::Empty,
-            ExistingTable::Empty if is_copied && progress.get().catalog.is_abandoned(source) => ExistingTable::Sync,
+            ExistingTable::Empty if is_copied && is_abandoned => ExistingTable::Sync,
             existing if content == Content::Empty => existing,
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
             _ => ExistingTable::Empty,
         };
-        source.state.was_shared = !others.is_empty();
+        if matches!(existing, ExistingTable::Truncate | ExistingTable::Drop) {
+            contracts::take_on_empty(source, role, &existing_rows);
+        }
         source.choose_plain_columns(session.session().flavor().server());
         if existing != ExistingTable::Drop && !source.state.plain_columns.is_empty() {
             let found = inspect::definition(&mut *owner.control().await?, &source.on_target().name).await?;
             source.keep_generated(&Column::all(&found.unwrap_or_default()));
         }
         let table = source.on_target().into_owned();
+        let is_in_use =
+            others.iter().any(|other| other.may_have_rows(known)) || existing_tables.iter().any(|other| other.name == table.name);
+        if is_in_use && !others.is_empty() && existing != ExistingTable::Sync {
+            let mut ddl = owner.connect_for_schema_change().await?;
+            self.committer
+                .with_heartbeats(Box::pin(preparation::admit_shard(&mut ddl, source, &others)))
+                .await??;
+            self.committer.owner().close_session(ddl).await?;
+        }
+        let (owner, session, _) = self.committer.split().await?;
         let prepared = create_if_missing(session.session(), &table, existing_tables, content, existing).await;
         existing_tables.push(table);
         // Roll back, because inspecting a table locks it until the transaction ends.
@@ -256,35 +282,37 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
             error
         })?;
         unlocked?;
-        shared::record(&mut *owner.control().await?, &meta, &job, source, &others).await?;
+        contracts::join(&mut *owner.control().await?, &meta, &job, source, &others).await?;
         if prepared.old_rows != ExistingRowsAction::Compared {
-            source.state.keeps_rows = self.tables.existing_table() == ExistingTable::Merge
-                && create::has_rows(&mut *owner.control().await?, source.target_name()).await?;
             return Ok(prepared);
         }
-        ownership::assume_unknown_history(source, self.tables.skips_truncate() || existing == ExistingTable::Merge);
-        let has_loop_guard = owner.has_loop_guard();
-        let writers = shared::classify(&mut *owner.control().await?, &meta, &job, source, &others, has_loop_guard).await?;
-        self.prepare_resync(tables, None, source, writers).await
+        self.prepare_resync(tables, None, source, false).await
     }
 
-    /// Returns who else writes to the target table of `table`, which is one of `tables`.
-    pub(crate) async fn writers(&mut self, tables: &[TableSchema], table: &TableSchema) -> Result<OtherWriters, Error> {
-        shared::writers(self.committer.owner(), tables, table).await
-    }
-
-    /// Prepares an existing table for a resynchronization that an operator has asked for. `known` is the definition that the job had for it.
+    /// Prepares an existing table for the resynchronization that an operator's command has caused. `known` is the definition that the job
+    /// had for it. `is_requested` means that the command was `peer resync`, which declares the rows within the boundary to be the job's.
     pub(crate) async fn prepare_resync(
         &mut self,
         tables: &[TableSchema],
         known: Option<&TableSchema>,
         table: &mut TableSchema,
-        writers: OtherWriters,
+        is_requested: bool,
     ) -> Result<PreparedTable, Error> {
         let mut session = self.committer.owner().connect_for_schema_change().await?;
-        let owner = self.committer.owner_ref();
-        let others = shared::others(&mut session, owner.meta(), owner.job(), tables, table).await?;
-        let preparing = Box::pin(preparation::prepare(&mut session, known, table, writers, &others));
+        let meta = self.committer.owner().meta().clone();
+        let job = self.committer.owner().job().clone();
+        let settings = &*self.tables;
+        let preparing = Box::pin(async {
+            let others = shared::others(&mut session, &meta, &job, tables, table).await?;
+            if let Some(known) = known {
+                contracts::move_boundary(&mut session, known, table, settings.existing_rows()).await?;
+                contracts::join(&mut session, &meta, &job, table, &others).await?;
+            }
+            if is_requested && table.contract().history().provenance == RowProvenance::Unconfirmed {
+                table.amend_contract(|history| history.provenance = RowProvenance::Own);
+            }
+            preparation::prepare(&mut session, known, table, &others, settings.on_ddl()).await
+        });
         let prepared = self.committer.with_heartbeats(preparing).await??;
         self.committer.owner().close_session(session).await?;
         table.state.is_resync_requested = true;
@@ -295,7 +323,7 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
     /// same transaction. Any other is resynchronized.
     pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
         let (owner, progress) = self.committer.owner_and_progress();
-        let writers = shared::writers(owner, &progress.get().tables, progress.table(id)?).await?;
+        let (table, others) = contracts::current(owner, &progress.get().tables, progress.table(id)?).await?;
         let mut next = progress.next();
         let at = progress.copy_at(id)?;
         let mut row = CopyRow {
@@ -304,12 +332,14 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
             is_done: false,
             ..progress.get().copy[at].clone()
         };
-        if writers == OtherWriters::Unknown && progress.table(id)?.key.is_none() && !row.is_compared() {
-            return Err(shared::reset_refused(progress.table(id)?));
+        if table.contract().history().provenance == RowProvenance::Mixed && table.key.is_none() && !row.is_compared() {
+            return Err(shared::reset_refused(&table));
         }
+        let is_replaceable = contracts::recorded_tenancy(&table, &others).decide(TableEvent::RewriteKey) == Reaction::Stage
+            && surplus_reaction(&table) == Reaction::Apply
+            && table.contract().boundary().is_none();
         // Readers may be using a table whose copy has ended.
-        let keeps_rows = progress.table(id)?.keeps_deleted_rows() || progress.table(id)?.transforms().shares_table();
-        if writers != OtherWriters::None || keeps_rows || progress.get().copy[at].is_done {
+        if !(is_replaceable || table.state.is_staged) || progress.get().copy[at].is_done {
             row.old_rows = ExistingRowsAction::Compared;
         }
         let is_compared = row.is_compared();

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use peer_replication::apply::{
     ConflictPolicy, Group, GroupLimits, GroupTables, Grouper, NetEffect, OnConflict, RowCheck, TableEffect,
 };
+use peer_replication::ddl::DdlPolicy;
 use peer_replication::job::{ExistingTable, MysqlSink};
 use peer_replication::scope::ProtectedSchemas;
 use peer_replication::stream::TxnPart;
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, RowHistory, SchemaId, TableSchema};
 use tracing::warn;
 
 use crate::error::Error;
@@ -131,7 +132,8 @@ pub struct TargetTables {
     protected: ProtectedSchemas,
     drops_triggers: bool,
     existing_table: ExistingTable,
-    skips_truncate: bool,
+    existing_rows: RowHistory,
+    on_ddl: DdlPolicy,
     /// Whether the source task has been told which tables need only minimal images.
     is_minimal_known: bool,
     /// Some images in transit may be minimal.
@@ -145,6 +147,8 @@ impl TargetTables {
             protected,
             drops_triggers: spec.drop_triggers,
             existing_table: spec.existing_table,
+            existing_rows: spec.history_of_existing_rows(),
+            on_ddl: spec.on_ddl.clone(),
             is_minimal_known: true,
             ..Self::default()
         }
@@ -155,15 +159,20 @@ impl TargetTables {
         self.existing_table
     }
 
-    /// Whether a table may have rows that a skipped `TRUNCATE` has saved, although the job has not seen that statement.
-    pub(crate) fn skips_truncate(&self) -> bool {
-        self.skips_truncate
+    /// Returns what the job's settings say about rows that it finds on the target.
+    pub(crate) fn existing_rows(&self) -> &RowHistory {
+        &self.existing_rows
+    }
+
+    pub(crate) fn on_ddl(&self) -> &DdlPolicy {
+        &self.on_ddl
     }
 
     /// Adopts the settings of a stream.
     pub(crate) fn set_spec(&mut self, spec: &MysqlSink) {
         self.existing_table = spec.existing_table;
-        self.skips_truncate = spec.skips_truncate();
+        self.existing_rows = spec.history_of_existing_rows();
+        self.on_ddl = spec.on_ddl.clone();
     }
 
     pub(crate) fn protected(&self) -> &ProtectedSchemas {

@@ -58,7 +58,7 @@ pub fn plan_tables<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture
                         .zip(estimates)
                         .map(|(table, rows)| TablePlan {
                             topic: spec.sink.topic_of(table),
-                            ..TablePlan::new(table, rows)
+                            ..TablePlan::new(table, spec.target_role(), rows)
                         })
                         .collect(),
                 ),

@@ -120,16 +120,23 @@ impl Projector {
         let mut changes = Vec::with_capacity(part.changes.len());
         let places = part.details.as_mut().map(|details| std::mem::take(&mut details.places));
         let mut places = places.unwrap_or_default().into_iter();
-        for change in part.changes {
+        for mut change in part.changes {
             let id = change.table();
             let place = places.next();
             let projected = match self.tables.get(&id) {
                 Some(table) => {
                     table.require_key()?;
-                    let projected = table
-                        .projection
-                        .change(change, part.commit_us, |row| self.passes(id, table, row));
-                    projected.map_err(|error| projection_error(table, error, &part.gtid))?
+                    let project = |change| {
+                        let projected = table
+                            .projection
+                            .change(change, part.commit_us, |row| self.passes(id, table, row));
+                        projected.map_err(|error| projection_error(table, error, &part.gtid))
+                    };
+                    let split = table.projection.split_key_update(&mut change);
+                    if let Some(delete) = split.map_err(|error| Error::bad_row(&table.name, error))? {
+                        changes.extend(project(delete)?);
+                    }
+                    project(change)?
                 }
                 None => Some(change),
             };

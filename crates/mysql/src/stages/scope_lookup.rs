@@ -17,7 +17,7 @@ use peer_replication::stream::{
 };
 use peer_schema::definition::compare::is_unchanged;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{TableKind, TableSchema, TargetRole};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -241,7 +241,13 @@ impl ScopeLookup {
 
     /// Fails if skipping a table's backlog would omit rows that the target should keep, and no operator has asked for that.
     fn require_skippable(&self, name: &TableName) -> Result<(), Error> {
-        if !self.known_without_request(name).is_some_and(TableSchema::keeps_history) {
+        let kind = self
+            .known_without_request(name)
+            .map(|table| TableKind::from_rule(table, TargetRole::Replica));
+        if !matches!(
+            kind,
+            Some(TableKind::Archive | TableKind::SoftDeleteArchive | TableKind::SharedArchive)
+        ) {
             return Ok(());
         }
         Err(Error::refused(Diagnostic::new(

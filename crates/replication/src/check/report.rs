@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use peer_schema::definition::TableDefinition;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowKey, TableSchema};
+use peer_schema::table::{Column, RowKey, TableKind, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::check::circular::{Ring, Upstream};
@@ -213,6 +213,7 @@ pub struct ServerFacts {
 pub struct TableFacts {
     pub source: TableName,
     pub target: TableName,
+    pub kind: TableKind,
     /// The table's columns as they will be on the target.
     pub columns: Vec<Column>,
     pub collation: Option<String>,

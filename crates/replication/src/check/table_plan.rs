@@ -3,7 +3,7 @@
 //! Built by a peer that can reach the source (`peer_mysql::stages::prerequisites`), and sent as JSON to the peer that runs the
 //! command.
 
-use peer_schema::table::{ColumnRole, Mask, TableSchema, TargetColumn};
+use peer_schema::table::{ColumnRole, Mask, TableKind, TableSchema, TargetColumn, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use crate::check::overlap::JobTableInfo;
@@ -28,6 +28,8 @@ pub struct TablePlan {
     pub source: String,
     /// `schema.table` on the target.
     pub target: String,
+    /// The kind that the rule gives the table. Rows that the job finds on the target can make it a shared table.
+    pub kind: TableKind,
     /// Its topic; `None` unless the job writes to Kafka.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
@@ -78,7 +80,7 @@ impl TablesPlan {
 }
 
 impl TablePlan {
-    pub fn new(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
+    pub fn new(table: &TableSchema, target: TargetRole, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();
         let columns = map
             .into_iter()
@@ -109,6 +111,7 @@ impl TablePlan {
             });
         Self {
             source: table.name.to_string(),
+            kind: TableKind::from_rule(table, target),
             topic: None,
             target: map.map_or(&table.name, |map| &map.to).to_string(),
             columns: columns.collect(),

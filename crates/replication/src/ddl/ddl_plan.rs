@@ -242,6 +242,7 @@ mod tests {
             original: name("a"),
             tool,
             touched_columns: Vec::new(),
+            alterations: Vec::new(),
             is_outdated: false,
             is_original_gone,
         });

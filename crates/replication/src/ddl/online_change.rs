@@ -4,7 +4,7 @@
 //! The job follows the definition of the ghost table and ignores its rows (docs/algorithms/ddl.md#online-tools).
 
 use peer_schema::definition::{ChangeIntent, ForeignKey};
-use peer_schema::sql::name::{TableName, has_name, quoted};
+use peer_schema::sql::name::{TableName, has_name, is_same_name, quoted};
 use peer_schema::table::TableSchema;
 
 use crate::ddl::position::{DdlPosition, TableRole};
@@ -183,6 +183,31 @@ pub fn swap_intent(ghost: &GhostTable, before: &TableSchema) -> ChangeIntent {
     }
 }
 
+/// Like `swap_intent`, for the rows that the tool has not seen. A column is renamed or dropped only if a statement on the ghost table
+/// says so. One that is dropped and added again keeps its values, as it does with the tools.
+pub fn logged_intent(ghost: &GhostTable, before: &TableSchema) -> ChangeIntent {
+    let mut intent = ChangeIntent {
+        repartitions: true,
+        ..ChangeIntent::default()
+    };
+    let mut dropped = Vec::new();
+    for column in &before.columns {
+        let name = ghost.alterations.iter().try_fold(column.name.as_str(), |name, step| {
+            (!has_name(&step.dropped_columns, name)).then(|| step.new_column_name(name))
+        });
+        match name {
+            Some(name) => intent.rename_column(&column.name, name),
+            None => dropped.push(column.name.clone()),
+        }
+    }
+    let is_reused = |name: &str| intent.renamed_columns.iter().any(|(_, new)| is_same_name(new, name));
+    dropped.retain(|name| ghost.definition.definition.column(name).is_none() || is_reused(name));
+    ChangeIntent {
+        dropped_columns: dropped,
+        ..intent
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use peer_schema::definition::TableDefinition;
@@ -197,6 +222,7 @@ mod tests {
             original: table.name.clone(),
             tool: Some(OnlineTool::GhOst),
             touched_columns: Vec::new(),
+            alterations: Vec::new(),
             is_outdated: false,
             is_original_gone: false,
         };

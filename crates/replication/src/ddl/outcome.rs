@@ -206,7 +206,8 @@ impl DdlOutcome {
             state: TableState {
                 plain_columns: by.table.state.plain_columns.clone(),
                 foreign_indexes: by.table.state.foreign_indexes.clone(),
-                retired_columns: by.table.state.retired_columns.clone(),
+                replaced_rows: by.table.state.replaced_rows.clone(),
+                contract: by.table.state.contract.clone(),
                 ..state.clone().unwrap_or_default()
             },
             ..by.table.clone()
@@ -324,6 +325,7 @@ impl DdlOutcome {
                     original: original.clone(),
                     tool: tool.clone(),
                     touched_columns: Vec::new(),
+                    alterations: Vec::new(),
                     is_outdated: false,
                     is_original_gone: false,
                 });
@@ -337,6 +339,7 @@ impl DdlOutcome {
                     ghost
                         .touched_columns
                         .extend(renamed.chain(ddl.intent.dropped_columns.iter().cloned()));
+                    ghost.alterations.push(ddl.intent.clone());
                     ghost.definition = definition;
                 }
                 _ => catalog.forget(ghost),

@@ -14,8 +14,6 @@ pub enum ApprovalReason {
     Skip,
     /// The target has no equivalent of a feature.
     Feature,
-    /// No definition of a merged table suits all of its shards.
-    Shards,
     /// The plan may discard data or leave different rows.
     Plan,
 }

@@ -2,6 +2,7 @@
 
 use peer_schema::table::{OnDelete, TableSchema};
 
+use crate::contract::{Reaction, TableEvent, Tenancy};
 use crate::ddl::policy::DdlPolicy;
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Diagnostic, Remedy};
@@ -101,13 +102,15 @@ impl RepeatedDamage {
 /// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count
 /// as well as `tables`, because the backlog may create tables.
 fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
+    let deletes_surplus =
+        |table: &TableSchema| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply;
     let is_mirror = |rule: &TableRule| !rule.merge && rule.transforms.on_delete == OnDelete::Apply;
     spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl == DdlPolicy::default())
         && spec.selection.skip.is_empty()
         && spec.selection.rules.iter().all(is_mirror)
         && tables
             .iter()
-            .all(|table| !table.keeps_history() && !table.keeps_deleted_rows() && table.transforms().mask.is_empty())
+            .all(|table| deletes_surplus(table) && table.transforms().mask.is_empty())
 }
 
 #[cfg(test)]

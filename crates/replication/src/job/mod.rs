@@ -32,7 +32,7 @@ pub use spec::{
     Task, ThreadLimit, source_endpoint, target_endpoint,
 };
 pub use status::{
-    Activity, CopySuspension, DefinitionProgress, DurablePosition, LargeTransaction, LockHolder, LockWait, PreparedStatus,
-    PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork, SourcePhase, SourceStatus,
-    TableCopyState, TableProgress, TaskTotals,
+    Activity, CopySuspension, DefinitionProgress, DurablePosition, KindGroup, LargeTransaction, LockHolder, LockWait,
+    PreparedStatus, PreparedWait, SenderWaitTimes, SentTotals, SinkDetails, SinkPhase, SinkStatus, SinkWork, SourcePhase,
+    SourceStatus, TableCopyState, TableProgress, TaskTotals,
 };

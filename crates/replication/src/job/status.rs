@@ -3,6 +3,8 @@
 //! Produced by the flows and forwarded by the task actors. Times are either durations or microseconds by the source's clock. This
 //! module contains no decision logic.
 
+use itertools::Itertools;
+use peer_schema::table::{TableKind, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::commit_sizes::RecentCommits;
@@ -183,6 +185,9 @@ pub struct SinkDetails {
     /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub row_by_row: Vec<RowByRow>,
+    /// The job's tables, grouped by the kind of their contracts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub table_kinds: Vec<KindGroup>,
     /// The result of the continuous comparison; absent if the job has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<ContinuousReport>,
@@ -350,4 +355,25 @@ pub struct DurablePosition {
     pub executed: String,
     /// Number of the last committed group.
     pub seq: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KindGroup {
+    pub kind: TableKind,
+    pub count: usize,
+    /// The first hundred tables, as `schema.table` on the source.
+    pub tables: Vec<String>,
+}
+
+impl KindGroup {
+    pub fn all(tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) -> Vec<Self> {
+        const LISTED_MAX: usize = 100;
+        let groups = tables.iter().into_group_map_by(|table| kind_of(table)).into_iter();
+        let groups = groups.map(|(kind, tables)| Self {
+            kind,
+            count: tables.len(),
+            tables: tables.iter().take(LISTED_MAX).map(|table| table.name.to_string()).collect(),
+        });
+        groups.sorted_by_key(|group| group.kind).collect()
+    }
 }

@@ -3,7 +3,6 @@
 pub mod definition;
 mod held_chunks;
 mod keyless_pass;
-pub mod ownership;
 mod row_hasher;
 mod target_range;
 

@@ -12,8 +12,9 @@ use peer_schema::row::constant::encode;
 use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::table::target_table::added_column;
-use peer_schema::table::{ColumnRole, RowKind, TableSchema, TargetColumn, timestamp_bytes};
+use peer_schema::table::{ColumnRole, RowKind, TableKind, TableSchema, TargetColumn, TargetRole, timestamp_bytes};
 
+use crate::contract::{Reaction, TableEvent, Tenancy, repeats_cascades};
 use crate::scope::masking::{ColumnMask, MaskKeys};
 
 /// A change that cannot be converted for the target. No part of its transaction may be emitted, and an operator must intervene.
@@ -43,7 +44,9 @@ pub struct Projection {
     target: RowLayout,
     /// `None` if all columns are replicated unchanged and in their original order.
     columns: Option<Vec<ProjectedColumn>>,
-    allows_cascades: bool,
+    repeats_cascades: bool,
+    /// The ordinals of the key, if a row whose key is updated stays behind as a deleted row. Otherwise empty.
+    marked_key: Vec<usize>,
     filter: Option<RowFilter>,
     skip: Vec<RowKind>,
 }
@@ -100,12 +103,19 @@ impl Projection {
         if is_same && map.skip.is_empty() && map.filter.is_none() {
             return Ok(None);
         }
+        let on_key_update = Tenancy::exclusive(TableKind::from_rule(table, TargetRole::Replica)).decide(TableEvent::UpdateKey);
         let columns = map.target_columns().map(|column| ProjectedColumn::new(column, table, keys));
         Ok(Some(Self {
             source: RowLayout::new(table),
             target: RowLayout::new(&table.on_target()),
             columns: (!is_same).then(|| columns.collect()).transpose()?,
-            allows_cascades: map.allows_cascades(),
+            repeats_cascades: repeats_cascades(table),
+            marked_key: table
+                .key
+                .as_ref()
+                .filter(|_| on_key_update == Reaction::Mark)
+                .map(|key| key.columns.clone())
+                .unwrap_or_default(),
             filter: map.filter.as_ref().map(|text| RowFilter::new(text, table)).transpose()?,
             skip: map.skip.clone(),
         }))
@@ -219,6 +229,53 @@ impl Projection {
         Ok(std::iter::once(before.row.clone()).chain(after).collect())
     }
 
+    /// In a table with soft deletes, turns an update of the key into an insert, and returns the delete that precedes it. The source
+    /// logs a `REPLACE` through another unique key as such an update.
+    ///
+    /// # Errors
+    /// A row does not match the table's definition.
+    pub fn split_key_update(&self, change: &mut Change) -> Result<Option<Change>, RowError> {
+        if self.marked_key.is_empty() || self.skip.contains(&RowKind::Update) {
+            return Ok(None);
+        }
+        let table = change.table();
+        let (old, new, delete) = match &*change {
+            Change::Update { before, after, .. } => (
+                before,
+                after,
+                Change::Delete {
+                    table,
+                    before: before.clone(),
+                },
+            ),
+            // A `REPLACE` logs every column of its new row.
+            Change::Partial {
+                before,
+                after: Some(after),
+                ..
+            } if (0..self.source.columns()).all(|at| after.has(at)) => (
+                &before.row,
+                &after.row,
+                Change::Partial {
+                    table,
+                    before: before.clone(),
+                    after: None,
+                },
+            ),
+            _ => return Ok(None),
+        };
+        let old_values = self.source.values(old)?;
+        let new_values = self.source.values(new)?;
+        if self.marked_key.iter().all(|at| old_values[*at] == new_values[*at]) {
+            return Ok(None);
+        }
+        *change = Change::Insert {
+            table,
+            after: new.clone(),
+        };
+        Ok(Some(delete))
+    }
+
     /// Converts a streamed change for the target; `None` if the change is dropped. `passes` reports which rows pass the filter.
     ///
     /// # Errors
@@ -230,7 +287,7 @@ impl Projection {
         passes: impl Fn(&Row) -> Result<bool, RowError>,
     ) -> Result<Option<Change>, ProjectionError> {
         let (change, is_cascade) = match change {
-            Change::Cascade(change) if self.allows_cascades => (*change, true),
+            Change::Cascade(change) if self.repeats_cascades => (*change, true),
             Change::Cascade(_) => return Err(ProjectionError::Cascades),
             change => (change, false),
         };

@@ -64,7 +64,9 @@ impl SelectedTable {
             let is_kept = |name: &String| {
                 (rule.columns.is_empty() || has_name(&rule.columns, name)) && rule.transforms.mask_of(name).is_none()
             };
-            rule.to.columns.is_empty() && !rule.transforms.shares_table() && columns.iter().all(is_kept)
+            rule.to.columns.is_empty()
+                && rule.transforms.for_table(&self.name).part_filter().is_none()
+                && columns.iter().all(is_kept)
         })
     }
 

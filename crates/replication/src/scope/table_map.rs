@@ -252,6 +252,14 @@ fn validate_transforms(table: &TableSchema, map: &TableMap) -> Vec<Diagnostic> {
         }
         faults.extend(mask_fault(table, column, mask).filter(|_| is_sent(name)));
     }
+    if map.transforms.deleted_at().is_some() && (map.merge || map.skip.contains(&RowKind::Delete)) {
+        let found = "a soft delete together with `merge` or skipped deletes".to_owned();
+        faults.push(transform_fault(
+            table,
+            found,
+            "every deleted row to be marked; shards need an origin column for that",
+        ));
+    }
     let mut names: Vec<&str> = map.columns.iter().map(|mapped| mapped.name.as_str()).collect();
     for (name, role, _) in map.transforms.added_columns() {
         if names.iter().any(|other| is_same_name(other, name)) {

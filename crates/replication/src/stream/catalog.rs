@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub struct GhostTable {
     /// Columns that were dropped or renamed in the ghost table, under both their old and new names. The tools differ in whether
     /// they copy such columns.
     pub touched_columns: Vec<String>,
+    /// What the statements on the ghost table have done, in order.
+    #[serde(default)]
+    pub alterations: Vec<ChangeIntent>,
     /// Whether the ghost table's rows may differ from the original's. That is so if the original was altered or truncated
     /// after the ghost table was created, or if someone other than the tool altered the ghost table.
     pub is_outdated: bool,
@@ -127,11 +131,11 @@ impl Catalog {
         push_bounded(&mut self.ghosts, ghost);
     }
 
-    pub(crate) fn is_skipped(&self, table: &TableName) -> bool {
+    pub fn is_skipped(&self, table: &TableName) -> bool {
         self.skipped.contains(table)
     }
 
-    pub(crate) fn add_skipped(&mut self, table: &TableName) {
+    pub fn add_skipped(&mut self, table: &TableName) {
         self.forget(table);
         push_bounded(&mut self.skipped, table.clone());
     }

@@ -7,7 +7,7 @@ use peer_schema::definition::{
     ColumnDefinition, DataType, ServerVersion, TableDefinition, doubtful_columns, for_target, is_doubtful_check,
 };
 use peer_schema::table::compatibility::keep_wider_columns;
-use peer_schema::table::{ColumnRole, TableSchema, target_table};
+use peer_schema::table::{ColumnRole, TableKind, TableSchema, target_table};
 use serde::{Deserialize, Serialize};
 
 /// A table as a server has it now.
@@ -62,20 +62,21 @@ pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline
             .notes
             .extend((!check.is_enforced).then(|| format!("CHECK ({}) is not enforced", check.expression)));
     }
-    if table.keeps_history() || table.transforms().has_origin() {
+    if may_have_other_rows(table) {
         let exact = expected.table.clone();
         keep_wider_columns(&mut expected.table, actual, |name| Some(name.to_owned()));
-        // Other shards may not have the column yet.
+        // The rows of a writer that lacks a column depend on its default.
         for column in &mut expected.table.columns {
-            let omissible = column.omissible(target.server.family);
-            let is_omissible = |own| column_likeness(&omissible, own) == Likeness::Same;
-            if table.transforms().has_origin() && actual.column(&column.name).is_some_and(is_omissible) {
-                *column = omissible;
+            if let Some(own) = actual.column(&column.name) {
+                column.default.clone_from(&own.default);
+                column.has_on_update = own.has_on_update;
             }
         }
-        let wider = expected.table.columns.iter().filter(|column| !exact.columns.contains(column));
-        let note = |column: &ColumnDefinition| format!("column `{}` also accepts rows that the source table lacks", column.name);
-        expected.notes.extend(wider.map(note));
+        let pairs = expected.table.columns.iter().zip(&exact.columns);
+        let wider = pairs.filter(|(own, exact)| column_likeness(own, exact) == Likeness::Different);
+        expected
+            .notes
+            .extend(wider.map(|(column, _)| format!("column `{}` also accepts rows that the source table lacks", column.name)));
     }
     for difference in differences(&expected.table, actual) {
         let list = if is_harmless(&difference, table) {
@@ -149,14 +150,20 @@ pub fn unapplied_changes(table: &TableSchema, source: &TableOutline) -> Vec<Stri
 
 /// Whether the target still stores and accepts exactly the source's rows, or the difference is not certain.
 fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
-    let is_merged = table.is_merged() || table.transforms().has_origin();
     match (difference.kind, difference.part) {
         (Discrepancy::Undecided, _)
         | (_, TablePart::Partitioning)
         | (Discrepancy::Extra, TablePart::Column | TablePart::Index) => true,
         // The job drops a foreign key whose parent it does not replicate, and other shards may have other constraints.
         (_, TablePart::ForeignKey) => table.map.is_some(),
-        (_, TablePart::Check | TablePart::ColumnOrder) => is_merged,
+        (_, TablePart::Check | TablePart::ColumnOrder) => may_have_other_rows(table),
         _ => false,
     }
+}
+
+fn may_have_other_rows(table: &TableSchema) -> bool {
+    !matches!(
+        table.contract().kind(),
+        TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay
+    )
 }

@@ -395,7 +395,7 @@ impl ColumnDefinition {
         format!("{}{}{}", words.join(" "), self.options.sql(' '), check.unwrap_or_default())
     }
 
-    pub(crate) fn sql(&self, table: &SqlCollation, family: Family) -> String {
+    pub fn sql(&self, table: &SqlCollation, family: Family) -> String {
         format!("{} {}", quoted(&self.name), self.attributes_sql(table, family))
     }
 }
@@ -431,6 +431,11 @@ impl ColumnDefinition {
             self.is_nullable = true;
             self.default.get_or_insert(ColumnDefault::Null);
         }
+    }
+
+    /// Whether the values that the column gives the existing rows depend on when and where it is added.
+    pub fn has_volatile_default(&self) -> bool {
+        self.is_auto_increment || matches!(self.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
     }
 
     /// Returns a nullable TIMESTAMP(6) column.

@@ -233,7 +233,7 @@ impl DataType {
     }
 
     /// Whether MySQL accepts only an expression as the default of this type.
-    pub(crate) fn is_blob(&self) -> bool {
+    pub fn is_blob(&self) -> bool {
         matches!(self, Self::Text(_) | Self::Json | Self::Geometry(_) | Self::Vector(_))
     }
 

@@ -313,7 +313,7 @@ impl KeyPart {
         })
     }
 
-    pub(crate) fn column(&self) -> Option<&str> {
+    pub fn column(&self) -> Option<&str> {
         match &self.key {
             KeyValue::Column(name) => Some(name),
             _ => None,

@@ -8,7 +8,8 @@
 
 use crate::definition::TableDefinition;
 use crate::definition::index::Index;
-use crate::sql::name::has_name;
+use crate::sql::name::{has_name, is_same_name};
+use crate::table::contract::TableKind;
 use crate::table::schema::{Column, ColumnKind, TableSchema};
 
 /// Returns the capacity in bytes of a TEXT or BLOB with a length prefix of this size.
@@ -186,6 +187,15 @@ pub fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Returns `found` in the order of `wanted`, unless a table of this kind must have that order. Shards may order their columns
+/// differently.
+pub fn in_required_order(mut found: Vec<Column>, wanted: &[Column], kind: TableKind) -> Vec<Column> {
+    if !matches!(kind, TableKind::Mirror | TableKind::TwoWay) {
+        found.sort_by_key(|own| wanted.iter().position(|column| is_same_name(&column.name, &own.name)));
+    }
+    found
 }
 
 #[cfg(test)]

@@ -94,14 +94,4 @@ impl TableMap {
     pub fn parent(&self, source: &TableName) -> Option<&TableName> {
         self.parents.iter().find(|(name, _)| name == source).map(|(_, target)| target)
     }
-
-    /// Whether the target's table holds exactly the rows of the source's.
-    pub fn has_all_rows(&self) -> bool {
-        self.filter.is_none() && self.skip.is_empty() && !self.merge && !self.transforms.shares_table()
-    }
-
-    /// Whether a foreign key's cascade changes the same rows on the target as on the source, provided that the key exists there.
-    pub fn allows_cascades(&self) -> bool {
-        self.has_all_rows() && self.transforms.allows_cascades()
-    }
 }

@@ -1,15 +1,17 @@
 //! Tables: the layout of their rows, and the form that they have on the target.
 
+mod classification;
 pub mod compatibility;
+mod contract;
 mod mapping;
 mod recomputation;
 pub mod reshape;
 pub(crate) mod schema;
 mod serialization;
-pub mod shards;
 pub mod target_table;
 pub(crate) mod transform;
 
+pub use contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
 pub use mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
 pub use recomputation::{add_inputs, is_computable};
 pub use schema::{Cascade, Column, ColumnKind, RowKey, SchemaId, Storage, TableSchema, TableState};

@@ -16,6 +16,7 @@ use crate::definition::constraint::ForeignKey;
 use crate::definition::data_type::{DataType, Sign};
 use crate::definition::literal::Literal;
 use crate::sql::name::TableName;
+use crate::table::contract::Contract;
 use crate::table::mapping::TableMap;
 use crate::table::transform::ColumnRole;
 
@@ -70,13 +71,12 @@ pub struct TableState {
     /// the live table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_staged: bool,
-    /// Whether the table may have rows that the source lacks and that must stay, after a skipped `TRUNCATE` or with
-    /// `existing_table = "merge"`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_rows: bool,
-    /// Whether another source table has been replicated into the same target table.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_shared: bool,
+    /// While the table is staged: the live table's rows that the staging table replaces, as a row filter. `None` for all rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_rows: Option<String>,
+    /// `None` until a MySQL sink has taken on the table. Read it with `TableSchema::contract`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contract: Option<Box<Contract>>,
     /// Whether an operator asked for the table's last resynchronization, as opposed to a schema change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resync_requested: bool,
@@ -86,9 +86,6 @@ pub struct TableState {
     /// The generated columns that the target stores as ordinary columns, because it is not known to compute the same values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_columns: Vec<String>,
-    /// Columns that this shard has dropped and that the target kept for other shards.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub retired_columns: Vec<String>,
     /// Whether digests treat the JSON number 1.0 as `1`. Set only during `peer verify`, when one of the two servers prints it
     /// that way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

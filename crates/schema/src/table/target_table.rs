@@ -10,7 +10,8 @@ use crate::definition::server::ServerVersion;
 use crate::definition::{TableDefinition, Unsupported};
 use crate::sql::name::{TableName, has_name, is_same_name};
 use crate::stable_hash::hash64;
-use crate::table::mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
+use crate::table::contract::{Contract, RowHistory, RowProvenance, TargetRole};
+use crate::table::mapping::{MappedColumn, TableMap, TargetColumn};
 use crate::table::reshape;
 use crate::table::schema::{Column, ColumnKind, TableSchema};
 use crate::table::transform::{ADDED_TEXT_CHARS, ColumnRole, Constant, Mask, OnDelete, Transforms};
@@ -85,24 +86,28 @@ impl TableSchema {
         table
     }
 
-    /// Whether the target keeps rows that the source deletes, without marking them.
-    pub fn is_archive(&self) -> bool {
-        self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
+    /// Returns the recorded contract. Without one, nothing is known about the rows that the target already has.
+    pub fn contract(&self) -> Cow<'_, Contract> {
+        let unrecorded = || {
+            let history = RowHistory {
+                provenance: RowProvenance::Unconfirmed,
+                ..RowHistory::default()
+            };
+            Cow::Owned(Contract::new(self, TargetRole::Replica, history))
+        };
+        self.state.contract.as_deref().map_or_else(unrecorded, Cow::Borrowed)
     }
 
-    /// Whether the target keeps rows that the source deletes, marked or not.
-    pub fn keeps_history(&self) -> bool {
-        self.is_archive() || self.transforms().deleted_at().is_some()
+    /// Gives the table the contract that follows from its current rule and these facts.
+    pub fn set_contract(&mut self, target: TargetRole, history: RowHistory) {
+        self.state.contract = Some(Box::new(Contract::new(self, target, history)));
     }
 
-    /// Whether the job declares that others also write to the target table (`merge = true`).
-    pub fn is_merged(&self) -> bool {
-        self.map.as_ref().is_some_and(|map| map.merge)
-    }
-
-    /// Whether the target may have rows that the source has removed, and was told to keep them.
-    pub fn keeps_deleted_rows(&self) -> bool {
-        self.is_archive() || self.state.keeps_rows
+    /// Like `set_contract`, for a change to the recorded facts.
+    pub fn amend_contract(&mut self, amend: impl FnOnce(&mut RowHistory)) {
+        let mut history = self.contract().history().clone();
+        amend(&mut history);
+        self.set_contract(self.contract().target(), history);
     }
 
     /// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.
@@ -309,7 +314,7 @@ pub fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<TableDe
             .map(|mapped| (table.columns[mapped.at].name.as_str(), mapped.name.as_str()));
         definition.select_columns(&pairs.collect::<Vec<_>>())?;
     }
-    if map.transforms.shares_table() {
+    if map.transforms.part_filter().is_some() {
         // The source drops and adds partitions by itself, whereas the target's would hold rows that must stay.
         definition.partitioning = None;
     }
@@ -319,8 +324,9 @@ pub fn definition(table: &TableSchema, map: Option<&TableMap>) -> Result<TableDe
         definition.checks.clear();
     }
     let mut added = (map.transforms.added_columns()).map(|(name, _, constant)| added_column(name, constant));
-    if map.transforms.has_origin() {
-        definition.add_origin(added.by_ref().take(map.transforms.origin().count()).collect());
+    let origin: Vec<_> = added.by_ref().take(map.transforms.origin().count()).collect();
+    if !origin.is_empty() {
+        definition.add_origin(origin);
     }
     definition.columns.extend(added);
     Ok(definition)

@@ -206,15 +206,6 @@ impl Transforms {
         })
     }
 
-    pub fn has_origin(&self) -> bool {
-        self.add.values().any(|column| column.is_origin)
-    }
-
-    /// Whether the target table also holds rows of other origins, or deleted rows.
-    pub fn shares_table(&self) -> bool {
-        self.has_origin() || self.deleted_at().is_some()
-    }
-
     /// Returns the row filter that selects the rows with this origin on the target; `None` without an origin.
     pub fn origin_filter(&self) -> Option<String> {
         let equalities = self
@@ -227,11 +218,6 @@ impl Transforms {
     pub fn part_filter(&self) -> Option<String> {
         let live = self.deleted_at().map(|name| format!("{} IS NULL", quoted(name)));
         (self.origin_filter().into_iter().chain(live)).reduce(|one, other| format!("{one} AND {other}"))
-    }
-
-    /// Whether the target's storage engine gives a row the right values when it repeats a foreign key's cascade.
-    pub(crate) fn allows_cascades(&self) -> bool {
-        self.added_columns().all(|(_, role, _)| role == ColumnRole::Constant)
     }
 }
 

@@ -144,8 +144,11 @@ impl Envelope for DebeziumEnvelope {
             ControlEvent::SchemaChange(event, _) => {
                 out.extend(self.with_context(schema_changes.flat_map(|topic| topic.schema_change(event, source))));
             }
-            ControlEvent::Truncate(table) if self.spec.truncates => out.extend(self.with_context([self.truncate(table, source)])),
-            ControlEvent::Truncate(_) | ControlEvent::FirstChunk(_) | ControlEvent::LastChunk(_) => {}
+            ControlEvent::Truncate(_) if !self.spec.truncates => {}
+            ControlEvent::Truncate(table) | ControlEvent::Revoke(table) => {
+                out.extend(self.with_context([self.truncate(table, source)]))
+            }
+            ControlEvent::FirstChunk(_) | ControlEvent::LastChunk(_) => {}
         }
     }
 

@@ -144,16 +144,18 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
         };
         let mut table = progress.tables[at].clone();
         let mut edit = ProgressEdit::new(progress);
-        let live = table.target_name().clone();
+        let staged = table.clone();
         table.state.is_staged = false;
         table.state.foreign_indexes.clear();
+        table.state.replaced_rows = None;
+        table.amend_contract(|history| history.former_conditions.clear());
         edit.tables.set(&progress.tables, Some(at), table);
         pipeline.target().close_spare_connections().await?;
         let owner = pipeline.target().committer().owner();
         let meta = owner.meta().clone();
         let mut session = owner.connect_for_schema_change().await?;
         pipeline
-            .with_heartbeats(Box::pin(staging::swap(&mut session, &meta, &live)))
+            .with_heartbeats(Box::pin(staging::swap(&mut session, &meta, &staged)))
             .await??;
         let committer = pipeline.target().committer();
         let mut next = committer.committed().next();
@@ -161,7 +163,7 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
         committer.commit(&[], next, 0).await?;
         committer.owner().close_session(session).await?;
         pipeline.refresh_tables(&[at]).await?;
-        info!(table = %live, "the new copy has replaced the table");
+        info!(table = %staged.target_name(), "the new copy has replaced the table");
     }
 }
 

@@ -7,6 +7,7 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
 use peer_replication::apply::{Group, Grouper};
 use peer_replication::ids::Seq;
+use peer_replication::job::KindGroup;
 use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
 use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
@@ -344,6 +345,11 @@ impl<'a> ApplyPipeline<'a> {
 
     pub(super) fn report_scope(&self) {
         self.report.meter().scope(self.target.progress().scope.as_deref());
+        self.report
+            .meter()
+            .set_table_kinds(KindGroup::all(&self.target.progress().tables, |table| {
+                table.contract().kind()
+            }));
     }
 
     pub(super) fn report_group(&mut self, seq: Seq, group: &Group, rows: u64) {

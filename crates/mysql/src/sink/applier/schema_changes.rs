@@ -50,6 +50,7 @@ pub(super) async fn change_schema(
         .await?;
     pipeline.meter().set_activity(None);
     pipeline.meter().schema_changed(&ddl.gtid);
+    pipeline.report_scope();
     let mut added = TransactionSet::default();
     if pipeline.progress().executed.contains(&ddl.gtid) {
         added.add(&ddl.gtid);
@@ -134,6 +135,8 @@ async fn run_schema_change(
     let request = DdlRequest {
         mode,
         approval,
+        policy: pipeline.target().tables().on_ddl().clone(),
+        existing_rows: pipeline.target().tables().existing_rows().clone(),
         restarts: pipeline.job().restarts,
         is_paired: pipeline.target().conflict_state().is_paired(),
     };

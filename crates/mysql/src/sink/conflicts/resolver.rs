@@ -15,7 +15,7 @@ use peer_replication::apply::{
 use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::Seq;
 use peer_replication::job::ResolveRequest;
-use peer_replication::stream::{BinlogPosition, CopyRow, ResyncStep, TransactionSet, TxnPart};
+use peer_replication::stream::{BinlogPosition, CopyRow, ProgressEdit, ResyncStep, TransactionSet, TxnPart};
 use peer_schema::row::Change;
 use peer_schema::table::SchemaId;
 
@@ -278,7 +278,11 @@ impl<'a> ConflictResolver<'a> {
     /// Fails with a retryable error if another writer has joined the table since its ownership was determined.
     pub(crate) async fn require_ownership(&mut self, id: SchemaId) -> Result<(), Error> {
         let now = StaleTable::load(self.committer, id).await?;
-        if self.state.stale.get(self.committer, id).await?.ownership == now.ownership {
+        let then = self.state.stale.get(self.committer, id).await?;
+        if then.on_surplus == now.on_surplus
+            && then.owned_rows == now.owned_rows
+            && then.has_foreign_columns == now.has_foreign_columns
+        {
             return Ok(());
         }
         Err(Error::StartOver(StartOver::WritersChanged))
@@ -333,6 +337,15 @@ impl<'a> ConflictResolver<'a> {
         let mut row = progress.get().copy[at].clone();
         advance(&mut row);
         let mut next = progress.next();
+        let table = progress.table(step.chunk.table)?;
+        if row.is_done && !table.contract().history().former_conditions.is_empty() {
+            let mut table = table.clone();
+            table.amend_contract(|history| history.former_conditions.clear());
+            let mut edit = ProgressEdit::new(progress.get());
+            edit.tables
+                .set(&progress.get().tables, Some(step.chunk.table.0 as usize), table);
+            next.edit = Some(Box::new(edit));
+        }
         next.copied.push((at, row));
         if changes.is_empty() {
             return self.committer.commit(&[], next, 0).await;

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use peer_replication::contract::{ForeignParts, Reaction, TableEvent, owned_rows, surplus_reaction};
 use peer_replication::resync::definition::has_same_order;
-use peer_replication::resync::ownership::{OwnedRows, TableOwnership};
 use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
 use peer_schema::row::Key;
@@ -17,7 +17,7 @@ use peer_schema::table::{Column, SchemaId, TableSchema};
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::sink::committer::Committer;
-use crate::sink::tables::shared;
+use crate::sink::tables::contracts;
 use crate::source::chunks::chunk_reader::filter_sql;
 use crate::source::chunks::key_range;
 
@@ -25,7 +25,10 @@ use crate::source::chunks::key_range;
 pub(crate) struct StaleTable {
     /// The result of `TableSchema::owned_part`.
     pub table: Arc<TableSchema>,
-    pub ownership: TableOwnership,
+    /// What happens to a row that the source lacks.
+    pub on_surplus: Reaction,
+    /// Whether deleting a row and inserting it again would lose values.
+    pub has_foreign_columns: bool,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
     /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
@@ -59,38 +62,42 @@ impl StaleTable {
     /// Reads what the target has now.
     pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
         let (owner, progress) = committer.owner_and_progress();
-        let source = progress.table(id)?;
+        let (source, others) = contracts::current(owner, &progress.get().tables, progress.table(id)?).await?;
         let table = source.owned_part(None);
         let current = inspect::definition(&mut *owner.control().await?, &table.name)
             .await?
             .unwrap_or_default();
-        let writers = shared::writers(owner, &progress.get().tables, source).await?;
         let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
             None => "TRUE".to_owned(),
             cursor => rows_after(&table, cursor.as_ref())?,
         };
-        let ownership = TableOwnership::new(source, writers, &current, &[&table.definition]);
+        let foreign = ForeignParts::new(&source, &current, &[&table.definition]);
+        // The job's rows have no values in a column that only other shards replicate.
+        let is_of_shard = |name: &String| {
+            others
+                .iter()
+                .any(|other| other.table.on_target().definition.column(name).is_some())
+        };
+        let has_foreign_columns = !foreign.columns.iter().all(is_of_shard);
         let is_relaxable = |index: &&Index| {
             index.kind == IndexKind::Unique
                 && table.key.as_ref().is_none_or(|key| key.index != index.name)
-                && !ownership.foreign_indexes.contains(&index.name)
-                && ownership.is_sole_writer()
-                && (!ownership.has_all_columns() || index.is_functional())
+                && !foreign.indexes.contains(&index.name)
+                && contracts::recorded_tenancy(&source, &others).decide(TableEvent::RewriteKey) == Reaction::Stage
+                && (has_foreign_columns || index.is_functional())
         };
         let found = Column::all(&current);
         let overflow = table.columns.iter().filter_map(|column| {
             let own = found.iter().find(|own| is_same_name(&own.name, &column.name))?;
             overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
         });
-        let owned_rows = match &ownership.rows {
-            OwnedRows::Matching(condition) => format!("{} AND ({condition})", filter_sql(&table)?),
-            OwnedRows::All | OwnedRows::None => filter_sql(&table)?,
-        };
+        let owned = owned_rows(&source, &current, others.iter().map(|other| &other.table)).unwrap_or_else(|| "FALSE".into());
         Ok(Self {
-            owned_rows,
+            owned_rows: format!("{} AND {owned}", filter_sql(&table)?),
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
-            ownership,
+            on_surplus: surplus_reaction(&source),
+            has_foreign_columns,
             is_ordered: has_same_order(&table, &current),
             table: Arc::new(table),
             unsummarized: unwritten.clone(),
@@ -117,9 +124,8 @@ impl StaleTable {
 
     /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
     pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
-        let ownership = &self.ownership;
-        let may_delete = ownership.rows != OwnedRows::None;
-        let is_restorable = self.is_ordered && ownership.has_all_columns();
+        let may_delete = matches!(self.on_surplus, Reaction::Apply | Reaction::Mark);
+        let is_restorable = self.is_ordered && !self.has_foreign_columns;
         Displacement {
             may_overwrite: may_delete || is_compared,
             has_same_keys: self.is_ordered,

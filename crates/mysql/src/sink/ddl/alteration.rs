@@ -6,6 +6,9 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
+use peer_replication::contract::{
+    ForeignParts, Reaction, Reconciliation, TableEvent, Tenancy, key_event, skipped_writes, surplus_reaction,
+};
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
 use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, verdict};
@@ -13,21 +16,18 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::redactable;
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
-use peer_replication::resync::ownership::{TableOwnership, skips_writes};
 use peer_replication::stream::{CopyRow, DdlStep, ExistingRowsAction, key_differs};
 use peer_schema::definition::compare::{
     DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
 };
 use peer_schema::definition::{
-    ChangeIntent, Circumstances, ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition,
-    row_risk, unportable_columns,
+    ChangeIntent, Circumstances, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition, row_risk,
+    unportable_columns,
 };
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::stable_hash::hex256;
-use peer_schema::table::compatibility::keep_wider_columns;
-use peer_schema::table::shards::{self, OtherShard, ShardChange};
-use peer_schema::table::{TableMap, TableSchema};
+use peer_schema::table::{TableKind, TableSchema, TargetRole};
 use tracing::{info, warn};
 
 use crate::error::Error;
@@ -35,9 +35,10 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ddl::context::{DdlContext, DdlMode};
 use crate::sink::ddl::mapped;
+use crate::sink::tables::contracts;
 use crate::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::sink::tables::ddl_session::{self, LOSSLESS_MODE};
-use crate::sink::tables::shared::{self, SharedTableWriter};
+use crate::sink::tables::shared::SharedTableWriter;
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
 /// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
@@ -70,8 +71,6 @@ pub(super) struct EarlierAttempts<'a> {
     pub attempt: &'a Attempt,
     /// Whether the statement also renames the table and that rename has already been done.
     pub is_renamed: bool,
-    /// An operator has resumed the job, which had paused because the shards contradict each other.
-    pub accepts_contradictions: bool,
 }
 
 /// A change of a target table. All its definitions are translated for the target.
@@ -88,8 +87,13 @@ pub(super) struct TargetChange {
     may_replace: bool,
     /// Whether the table is resynchronized after the statement.
     is_resynced: bool,
-    /// Why this shard's rows need a resynchronization, although its own change is safe.
-    shard_doubt: Option<String>,
+    /// Whether the change leads from the table's real definition to its expected one, instead of repeating the source's statement.
+    is_reconciled: bool,
+    /// Takes the place of `after` if other shards have stale values that a narrower column rejects.
+    wider: Option<TableDefinition>,
+    /// See the fields of the same names in `ExpectedTable`.
+    stale_columns: Vec<String>,
+    claimed_columns: Vec<String>,
 }
 
 /// Plans `DdlStep::Execute` or `DdlStep::Swap`.
@@ -109,43 +113,38 @@ pub(super) async fn plan(
         defers_indexes: false,
         objection: None,
     };
-    if at.mode == DdlMode::Returning || intent.removes_rows() && before.is_archive() {
+    if at.mode == DdlMode::Returning {
         return Ok(unchanged(after));
     }
-    // Deleted rows may have the same value in a new key.
-    if before.transforms().deleted_at().is_some() && before.key_names() != after.key_names() && key_differs(before, &after) {
-        return Err(at.archive_risk_error(before, "the table's key changes"));
+    let is_skipped = at.mode == DdlMode::Skip;
+    if intent.removes_rows() {
+        match at.decide(session, before, TableEvent::DropPartition).await? {
+            Reaction::Skip => return Ok(unchanged(after)),
+            Reaction::Resync if !is_skipped => {
+                return Ok(Alteration {
+                    copy: Some(ExistingRowsAction::Compared),
+                    ..unchanged(after)
+                });
+            }
+            _ => {}
+        }
     }
-    let others = match before.map {
-        Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before, &after).await?,
-        _ => Vec::new(),
-    };
-    let has_all_rows = at.outcome.is_complete(&before.name)
-        && before.map.as_deref().is_none_or(TableMap::has_all_rows)
-        && !before.state.keeps_rows
-        && others.is_empty();
-    let mut doubt = doubt(at, step, before, &after, has_all_rows);
-    if at.mode == DdlMode::Skip {
+    if is_skipped {
         let table = mapped::skipped(at, before, &after)?;
         // The values of a new column do not matter, because it is not replicated.
-        return if self::doubt(at, step, before, &table, has_all_rows).is_some() {
-            Err(at.not_skippable())
-        } else {
-            Ok(unchanged(table))
+        return match doubt(at, step, before, &table, contracts::recorded_tenancy(before, &[])) {
+            Some(_) => Err(at.not_skippable()),
+            None => Ok(unchanged(table)),
         };
     }
-    // Such a target table has no partitions, so a resynchronization finds the removed rows instead.
-    if intent.removes_rows() && before.transforms().shares_table() {
-        return Ok(Alteration {
-            copy: Some(ExistingRowsAction::Compared),
-            ..unchanged(after)
-        });
+    let others = lock_writers(session, at, before).await?;
+    let mut tenancy = contracts::recorded_tenancy(before, &others);
+    if !is_extension(step, before, &after, intent) || doubt(at, step, before, &after, tenancy).is_some() {
+        tenancy = contracts::tenancy(session, before, &others).await?;
     }
-    if intent.removes_rows() {
-        at.require_sole_writer(session, before).await?;
-    }
+    let mut doubt = doubt(at, step, before, &after, tenancy);
     if doubt.is_none() && matches!(step, DdlStep::Swap { .. }) {
-        doubt = row_count_doubt(session, at, before, has_all_rows).await?;
+        doubt = row_count_doubt(session, at, before, tenancy).await?;
     }
     let doubt = doubt.or_else(|| {
         before
@@ -156,60 +155,116 @@ pub(super) async fn plan(
     if earlier.is_renamed && doubt.is_none() {
         return Ok(unchanged(after));
     }
-    let mut planned = TargetChange::new(
-        session,
-        at,
-        step,
-        (before, &mut after),
-        &others,
-        earlier.accepts_contradictions,
-    )
-    .await?;
-    let doubt = doubt.or_else(|| planned.shard_doubt.take());
-    let writers = at.writers(session, before).await?;
-    let given = [&planned.before, &planned.after];
-    let mut ownership = TableOwnership::new(before, writers, &planned.current, &given);
-    if before.state.is_staged {
-        ownership.foreign_columns.clear();
-    } else {
-        after.state.foreign_indexes.clone_from(&ownership.foreign_indexes);
+    let mut planned = TargetChange::new(session, at, step, (before, &after), tenancy).await?;
+    let mut repeated = planned.intent.clone();
+    repeated
+        .renamed_columns
+        .retain(|_| tenancy.decide(TableEvent::RenameColumn) == Reaction::Apply);
+    let key_event = key_event(
+        &before.live_target_definition(),
+        &after.live_target_definition(),
+        &repeated,
+        doubt.is_none(),
+    );
+    let on_key = key_event.map(|event| tenancy.decide(event));
+    if on_key == Some(Reaction::Stop) {
+        return Err(at.stop(before, &others, contracts::set_aside(before, &others)));
     }
-    let replaced = discarded_by_staging(at, before, &ownership);
-    planned.may_replace = ownership.is_sole_writer() && replaced.is_none();
+    let mut foreign = ForeignParts::new(before, &planned.current, &[&planned.before, &planned.after]);
+    if before.state.is_staged {
+        foreign.columns.clear();
+    } else {
+        after.state.foreign_indexes.clone_from(&foreign.indexes);
+        after.state.replaced_rows = before.contract().widest_boundary();
+        // A missing table is reported by the statement.
+        let is_replayed = tenancy.is_replica() && before.contract().history().retired_columns.is_empty()
+            || intent.removes_rows()
+            || planned.current.columns.is_empty();
+        if !is_replayed {
+            planned.reconcile(&mut after, tenancy, &others, earlier.attempt)?;
+        }
+    }
+    let assessment = Assessment {
+        tenancy,
+        doubt,
+        needs_staging: on_key == Some(Reaction::Stage),
+        lost_by_staging: discarded_by_staging(at, before, &foreign),
+    };
+    complete(at, (before, after), planned, assessment, earlier)
+}
+
+/// What the decision table and the source's definitions say about a change.
+struct Assessment {
+    tenancy: Tenancy,
+    /// Why the change is not known to give the source's rows.
+    doubt: Option<String>,
+    needs_staging: bool,
+    lost_by_staging: Option<String>,
+}
+
+/// Completes the plan with what the target's table shows.
+fn complete(
+    at: &DdlContext,
+    (before, after): (&TableSchema, TableSchema),
+    mut planned: TargetChange,
+    assessment: Assessment,
+    earlier: EarlierAttempts<'_>,
+) -> Result<Alteration, Error> {
+    let Assessment {
+        tenancy,
+        doubt,
+        needs_staging,
+        lost_by_staging,
+    } = assessment;
+    let doubt = doubt.or_else(|| {
+        Some(format!(
+            "column `{}` may not have the source's values",
+            planned.stale_columns.first()?
+        ))
+    });
+    let may_stage = tenancy.decide(TableEvent::RewriteKey) == Reaction::Stage;
+    planned.may_replace = may_stage && lost_by_staging.is_none();
     let is_stale = at.outcome.copy(&before.name).is_some_and(CopyRow::is_resyncing);
-    let defers_indexes = (doubt.is_some() || is_stale) && planned.prepare_resync(&ownership);
+    let defers_indexes = (doubt.is_some() || is_stale) && planned.prepare_resync(ddl_session::resync_mode(before, tenancy));
     let is_done = earlier.is_renamed || !before.state.is_staged && planned.is_done(at, earlier.attempt)?;
     let is_anticipated = !is_done && !before.state.is_staged && planned.is_anticipated();
-    let taken = planned
+    let anticipated = planned
         .new_columns()
         .next()
         .filter(|_| is_anticipated)
-        .map(|column| column.name.clone());
+        .map(|column| &column.name);
+    let taken = anticipated.or(planned.claimed_columns.first()).cloned();
     let doubt = doubt.or_else(|| Some(format!("column `{}` was already on the target", taken.as_ref()?)));
     let doubt = doubt.or_else(|| planned.doubt(is_done && !earlier.attempt.is_begun()));
-    let has_other_order = !has_same_order(&after.live_target_definition(), &planned.after);
     let is_misplaced = planned.removes_other_rows();
-    let mut plan = Alteration {
-        change: Some(planned).filter(|_| !is_done && !is_anticipated && !is_misplaced),
-        defers_indexes,
-        ..unchanged(after)
-    };
-    let Some(reason) = doubt else { return Ok(plan) };
-    info!(table = %before.name, reason, "the schema change requires a resynchronization of the table");
-
-    let changes_key = (before.key.is_some() || plan.table.key.is_some()) && key_differs(before, &plan.table);
     // After a crash, a finished rename would hide whether the table was altered.
-    let is_unsure = has_other_order || is_misplaced || renames_table(at) || has_uncompared_values(&plan.table);
-    let prefers_staging = is_unsure && replaced.is_none();
+    let is_unsure = !has_same_order(&after.live_target_definition(), &planned.after)
+        || is_misplaced
+        || renames_table(at)
+        || has_uncompared_values(&after);
+    let prefers_staging = planned.may_replace && (is_unsure || after.key.is_some() && key_differs(before, &after));
+    let mut plan = Alteration {
+        table: after,
+        change: Some(planned).filter(|_| !is_done && !is_anticipated && !is_misplaced),
+        copy: None,
+        defers_indexes,
+        objection: None,
+    };
+    let event = if doubt.is_some() {
+        TableEvent::UnsafeChange
+    } else {
+        TableEvent::SafeChange
+    };
+    let Some(reason) = doubt.filter(|_| tenancy.decide(event) == Reaction::Resync) else {
+        return Ok(plan);
+    };
+    info!(table = %before.name, reason, "the schema change requires a resynchronization of the table");
     let overwritten = taken.map(|column| format!("the values of column `{column}`"));
-    let lost = if before.state.is_staged || ownership.is_sole_writer() && (changes_key || prefers_staging) {
+    let lost = if before.state.is_staged || needs_staging || prefers_staging {
         plan.change = None;
         plan.copy = Some(ExistingRowsAction::Dropped);
-        replaced.or(overwritten)
+        lost_by_staging.or(overwritten)
     } else {
-        if before.keeps_deleted_rows() || before.key.is_some() && before.transforms().deleted_at().is_some() {
-            require_same_rows(at, step, before, &plan.table)?;
-        }
         plan.copy = Some(ExistingRowsAction::Compared);
         overwritten.or_else(|| discarded_by_resync(at, before).map(str::to_owned))
     };
@@ -217,15 +272,30 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
+/// Whether a statement can neither harm a foreign row nor make its writer's inserts fail.
+fn is_extension(step: &DdlStep, before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> bool {
+    matches!(step, DdlStep::Execute { .. })
+        && intent.dropped_columns.is_empty()
+        && intent.renamed_columns.is_empty()
+        && !intent.ignores_errors
+        && before.key_names() == after.key_names()
+        && before.definition.required_columns() == after.definition.required_columns()
+        && before
+            .definition
+            .columns
+            .iter()
+            .all(|column| after.definition.columns.contains(column))
+}
+
+/// Whether the target table has exactly the source's rows, so that it can be counted or numbered like the source's.
+fn is_exact(at: &DdlContext, table: &TableSchema, tenancy: Tenancy) -> bool {
+    at.outcome.is_complete(&table.name) && tenancy.decide(TableEvent::ExchangePartition) == Reaction::Apply
+}
+
 /// Whether the target stores values that a resynchronization does not compare: the generated columns of a keyless table.
 fn has_uncompared_values(table: &TableSchema) -> bool {
     let table = table.on_target();
     table.key.is_none() && (0..table.columns.len()).any(|at| table.columns[at].is_generated && table.is_stored(at))
-}
-
-/// Whether the values that a new column gives the existing rows depend on when and where it is added.
-fn is_volatile(column: &ColumnDefinition) -> bool {
-    column.is_auto_increment || matches!(column.default, Some(ColumnDefault::Clock | ColumnDefault::Expression(_)))
 }
 
 fn renames_table(at: &DdlContext) -> bool {
@@ -245,11 +315,11 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
 
 /// Describes what a resynchronization in place would overwrite although the target rightly has it; `None` if nothing.
 fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
-    if skips_writes(table) {
+    if skipped_writes(table).is_some() {
         Some("the effect of `filter.skip`")
-    } else if table.key.is_none() && (table.is_merged() || table.keeps_deleted_rows()) {
+    } else if table.key.is_none() && surplus_reaction(table) == Reaction::Skip {
         Some("the identity of changed rows, which would appear in their old and new form because the table has no key")
-    } else if at.has_loop_guard && !at.is_paired {
+    } else if at.role == TargetRole::Active && !at.is_paired {
         Some("changes made at the target's site that have not reached the source yet")
     } else {
         None
@@ -257,14 +327,15 @@ fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static 
 }
 
 /// Describes what a staging table would lack, apart from other writers' rows; `None` if nothing.
-fn discarded_by_staging(at: &DdlContext, table: &TableSchema, ownership: &TableOwnership) -> Option<String> {
+fn discarded_by_staging(at: &DdlContext, table: &TableSchema, foreign: &ForeignParts) -> Option<String> {
     let computed = unportable_columns(&table.definition, at.server)
         .into_iter()
         .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
-    (ownership.foreign_columns.first())
+    (foreign.columns.first())
         .map(|column| format!("column `{column}`, which only the target has"))
         .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
         .or(discarded_by_resync(at, table).map(str::to_owned))
+        .or_else(|| (surplus_reaction(table) == Reaction::Stop).then(|| "any rows that the job has not written".into()))
 }
 
 fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
@@ -278,7 +349,7 @@ fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
 }
 
 /// Returns why altering the target's table is not known to give the source's rows; `None` if it is.
-fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema, has_all_rows: bool) -> Option<String> {
+fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema, tenancy: Tenancy) -> Option<String> {
     let is_by_tool = matches!(step, DdlStep::Swap { .. });
     if let DdlStep::Swap { ghost, .. } = step {
         let ghost = at.outcome.catalog().ghost(ghost);
@@ -293,11 +364,8 @@ fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSch
         session: &at.ddl.session,
         target: at.server,
         is_by_tool,
-        has_all_rows,
-        may_keep_wider_columns: before.keeps_history()
-            || before.is_merged()
-            || before.transforms().has_origin()
-            || before.state.was_shared,
+        has_all_rows: is_exact(at, before, tenancy),
+        may_keep_wider_columns: !tenancy.is_replica(),
         plain_columns: &after.plain_columns(),
         omitted_columns: &after.omitted_columns(),
     };
@@ -315,14 +383,14 @@ async fn row_count_doubt(
     session: &mut Session,
     at: &DdlContext,
     table: &TableSchema,
-    has_all_rows: bool,
+    tenancy: Tenancy,
 ) -> Result<Option<String>, Error> {
     if discarded_by_resync(at, table).is_some() {
         warn!(table = %table.name, "the rows of an online schema change cannot be counted; `peer verify` shows whether the tool \
                                     omitted any rows");
         return Ok(None);
     }
-    let is_comparable = has_all_rows && !at.has_loop_guard && !table.has_unlogged_cascades();
+    let is_comparable = is_exact(at, table, tenancy) && at.role == TargetRole::Replica && !table.has_unlogged_cascades();
     let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
         return Ok(Some("the rows of the new table cannot be counted".into()));
     };
@@ -336,12 +404,13 @@ async fn row_count_doubt(
 
 /// Returns the other shards of a merged table. First takes a user lock, so that only one job at a time alters that table. The
 /// lock is held until the session ends, which is after the commit.
-async fn other_shards(
-    session: &mut Session,
-    at: &DdlContext,
-    table: &TableSchema,
-    after: &TableSchema,
-) -> Result<Vec<OtherShard>, Error> {
+async fn lock_writers(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<Vec<SharedTableWriter>, Error> {
+    if matches!(
+        table.contract().kind(),
+        TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay
+    ) {
+        return Ok(Vec::new());
+    }
     let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
     let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
     let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
@@ -357,57 +426,7 @@ async fn other_shards(
             Action::nothing("The job continues when that schema change has finished."),
         ));
     }
-    let others = at.other_writers(session, &table.name, table.target_name()).await?;
-    let shard = |other: &SharedTableWriter| OtherShard {
-        who: other.who.clone(),
-        definition: at.target_definition(&other.table),
-        retired_columns: other.table.state.retired_columns.clone(),
-        is_former: false,
-    };
-    let mut shards: Vec<_> = others.iter().map(shard).collect();
-    // The rows of a shard that has left its job keep their columns and their values.
-    if shared::has_former_shards(session, table, &others).await? {
-        let mut former = at.target_definition(after);
-        let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
-        former.checks.clone_from(&current.checks);
-        former.columns.retain(|column| current.column(&column.name).is_none());
-        former.columns.extend(current.columns);
-        shards.push(OtherShard {
-            who: "a shard that has left its job".into(),
-            definition: former,
-            retired_columns: Vec::new(),
-            is_former: true,
-        });
-    }
-    Ok(shards)
-}
-
-/// Fails unless a table that keeps deleted rows can be resynchronized. The keys must still identify the same rows, and no
-/// retained value may be dropped.
-fn require_same_rows(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSchema) -> Result<(), Error> {
-    let counter = |table: &TableSchema| {
-        table
-            .definition
-            .columns
-            .iter()
-            .find(|column| column.is_auto_increment)
-            .map(|column| column.name.clone())
-    };
-    let is_numbered = counter(after).is_some() && counter(after) != counter(before);
-    if is_numbered || key_differs(before, after) {
-        return Err(at.archive_risk_error(before, "the keys of the rows change"));
-    }
-    let reused = after
-        .columns
-        .iter()
-        .find(|column| has_name(&at.ddl.intent.dropped_columns, &column.name));
-    match reused.filter(|_| matches!(step, DdlStep::Swap { .. })) {
-        Some(column) => Err(at.archive_risk_error(
-            before,
-            &format!("the binary log does not show where the values of `{}` come from", column.name),
-        )),
-        None => Ok(()),
-    }
+    at.other_writers(session, &table.name, table.target_name()).await
 }
 
 /// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
@@ -443,78 +462,102 @@ pub(super) fn require_expected(
 }
 
 impl TargetChange {
-    /// For a merged table, also updates the retired columns in `after`.
+    /// Returns the source's change in the target's terms.
     async fn new(
         session: &mut Session,
         at: &DdlContext,
         step: &DdlStep,
-        (before, after): (&TableSchema, &mut TableSchema),
-        others: &[OtherShard],
-        is_accepted: bool,
+        (before, after): (&TableSchema, &TableSchema),
+        tenancy: Tenancy,
     ) -> Result<Self, Error> {
         let name = before.target_name().clone();
         let source = &at.ddl.session;
         // The source's mode may truncate values, which must not happen to rows that only the target has.
-        let is_replayed =
-            matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && !before.transforms().shares_table();
+        let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && tenancy.is_replica();
+        let ghost = match step {
+            DdlStep::Swap { ghost, .. } if !tenancy.is_replica() => at.outcome.catalog().ghost(ghost),
+            _ => None,
+        };
+        let intent = ghost.map_or_else(|| at.ddl.intent.clone(), |ghost| online_change::logged_intent(ghost, before));
         // The source may have been upgraded since the table last changed. Both definitions must be translated by the same rules.
         let mut old = before.clone();
         old.definition_mut().server = after.definition.server;
-        let mut change = Self {
+        Ok(Self {
             current: inspect::definition(session, &name).await?.unwrap_or_default(),
             name,
             before: at.target_definition(&old),
             after: at.target_definition(after),
-            intent: mapped::target_intent(at, before, after)?,
+            intent: mapped::target_intent(at, &intent, before, after)?,
             may_replace: false,
             is_resynced: false,
-            shard_doubt: None,
+            is_reconciled: false,
+            wider: None,
+            stale_columns: Vec::new(),
+            claimed_columns: Vec::new(),
             session: DdlSession {
                 sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
                 ..source.clone()
             },
+        })
+    }
+
+    /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
+    fn reconcile(
+        &mut self,
+        table: &mut TableSchema,
+        tenancy: Tenancy,
+        others: &[SharedTableWriter],
+        attempt: &Attempt,
+    ) -> Result<(), Error> {
+        // Renames and drops must not be repeated, and the definition does not show whether they or another job's change have run.
+        let is_interrupted = attempt.is_begun() && *attempt != self.attempt();
+        let reconciliation = Reconciliation {
+            tenancy,
+            current: &self.current,
+            recorded: Some(&self.before),
+            wanted: &self.after,
+            intent: Some(&self.intent).filter(|_| !is_interrupted),
+            shards: &contracts::other_shards(others, self.current.server),
+            retired_columns: &table.contract().history().retired_columns.clone(),
+            protected_columns: &[],
+            may_narrow: true,
         };
-        if before.keeps_history() {
-            // Deleted rows miss the updates that make the source's rows fit a narrower column.
-            let old_name = |name: &str| {
-                let mut columns = change.before.columns.iter();
-                columns
-                    .find(|old| change.intent.supplies(&old.name, name))
-                    .map(|old| old.name.clone())
-            };
-            keep_wider_columns(&mut change.after, &change.current, old_name);
-            keep_wider_columns(&mut change.before, &change.current, |name| Some(name.to_owned()));
+        let expected = reconciliation
+            .expected()
+            .map_err(|conflict| contracts::column_conflict_error(table, &self.current, &conflict))?;
+        let wider = Reconciliation {
+            may_narrow: false,
+            ..reconciliation
         }
-        if !others.is_empty() {
-            let is_filled = |column: &&ColumnDefinition| is_volatile(column) && change.current.column(&column.name).is_some();
-            let filled = change.new_columns().find(is_filled);
-            let filled = filled.map(|column| column.name.clone());
-            let shard = ShardChange {
-                target: &change.current,
-                change: change.model(),
-                others,
-                retired_columns: &before.state.retired_columns,
-                is_accepted,
-            };
-            let merged = shards::merge(&shard).map_err(|contradiction| Error::ShardsDisagree {
-                gtid: at.ddl.gtid.to_string(),
-                statement: at.ddl.excerpt(),
-                reason: format!("table {} {}", before.name, contradiction.reason).into(),
-            })?;
-            let stale = filled.or(merged.stale_column);
-            change.shard_doubt = stale.map(|column| format!("column `{column}` may not have this shard's values"));
-            after.state.retired_columns = merged.retired_columns;
-            change.before = change.current.clone();
-            change.after = merged.definition;
-            change.intent = merged.intent;
+        .expected();
+        self.wider = wider.ok().map(|wider| wider.after).filter(|wider| *wider != expected.after);
+        self.stale_columns = expected.stale_columns;
+        if is_interrupted {
+            self.stale_columns.extend(
+                self.intent
+                    .renamed_columns
+                    .iter()
+                    .map(|(_, new)| new)
+                    .chain(&self.intent.dropped_columns)
+                    .cloned(),
+            );
         }
-        Ok(change)
+        self.claimed_columns = expected.claimed_columns;
+        self.before = expected.before;
+        self.after = expected.after;
+        self.intent = ChangeIntent {
+            counter: self.intent.counter.filter(|_| others.is_empty()),
+            ..expected.intent
+        };
+        self.is_reconciled = true;
+        table.amend_contract(|history| history.retired_columns = expected.retired_columns);
+        Ok(())
     }
 
     /// Lets the statement succeed on rows that differ from the source's. Returns whether it now leaves out unique keys.
-    fn prepare_resync(&mut self, ownership: &TableOwnership) -> bool {
+    fn prepare_resync(&mut self, sql_mode: u64) -> bool {
         self.is_resynced = true;
-        self.session.sql_mode = ddl_session::resync_mode(ownership);
+        self.session.sql_mode = sql_mode;
         let mut enforced = self.before.clone();
         enforced.indexes.retain(|index| self.current.index(&index.name).is_some());
         enforced.rename_columns(&|old| Some(self.intent.new_column_name(old).to_owned()), true);
@@ -548,7 +591,7 @@ impl TargetChange {
     /// # Errors
     /// An earlier owner began the change, and the table has neither the old nor the new definition.
     fn is_done(&self, at: &DdlContext, attempt: &Attempt) -> Result<bool, Error> {
-        if *attempt == Attempt::None {
+        if *attempt == Attempt::None || self.is_reconciled {
             return Ok(false);
         }
         let unmet = self.model().unmet(&self.current);
@@ -582,7 +625,9 @@ impl TargetChange {
 
     /// Returns a reason for resynchronizing the table that lies in the target's table; `None` if there is none.
     fn doubt(&self, is_made_by_hand: bool) -> Option<String> {
-        let volatile = self.new_columns().find(|column| is_made_by_hand && is_volatile(column));
+        let volatile = self
+            .new_columns()
+            .find(|column| is_made_by_hand && column.has_volatile_default());
         let renames = self.intent.renamed_columns.iter().any(|(old, new)| old != new);
         match volatile {
             Some(column) => Some(format!(
@@ -604,6 +649,10 @@ impl TargetChange {
             Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
                 self.before.prefix_checks(&self.name.table);
                 self.after.prefix_checks(&self.name.table);
+                self.run_statement(session).await
+            }
+            Err(error) if error.disposition() == Disposition::Fatal => {
+                self.after.columns = self.wider.take().ok_or(error)?.columns;
                 self.run_statement(session).await
             }
             outcome => outcome,

@@ -1,26 +1,26 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
 use itertools::Itertools;
-use peer_replication::ddl::DdlOutcome;
+use peer_replication::contract::{Reaction, TableEvent};
+use peer_replication::ddl::{DdlOutcome, DdlPolicy};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
 use peer_replication::redactable;
-use peer_replication::resync::ownership::OtherWriters;
 use peer_replication::scope::{ProtectedSchemas, TableSelector, with_map};
 use peer_replication::stream::{Ddl, DdlStep};
 use peer_schema::definition::compare::DefinitionDifference;
 use peer_schema::definition::{ServerVersion, TableDefinition, for_target, unportable_columns};
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::TableSchema;
 use peer_schema::table::target_table::staging_name;
+use peer_schema::table::{RowHistory, TableSchema, TargetRole};
 
 use crate::error::Error;
 use crate::error::schema_change;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
-use crate::sink::tables::create;
 use crate::sink::tables::shared::{self, SharedTableWriter};
+use crate::sink::tables::{contracts, create};
 use crate::suggested_sql::rename_to_backup;
 
 /// Maximum characters of a definition shown in an error.
@@ -44,10 +44,11 @@ pub(super) struct DdlContext {
     pub ddl: Ddl,
     pub mode: DdlMode,
     pub server: ServerVersion,
-    /// Whether applications also write to the target. If so, the target's tables may have changes that the source has not
-    /// received yet.
-    pub has_loop_guard: bool,
-    /// Whether the job has a `reverse_job`, and so knows which of those changes are on their way to the source.
+    pub role: TargetRole,
+    pub policy: DdlPolicy,
+    /// What the job's settings say about rows that it finds on the target.
+    pub existing_rows: RowHistory,
+    /// Whether the job has a `reverse_job`, and so knows which of the target's changes are on their way to the source.
     pub is_paired: bool,
     /// The state of the tables after the steps executed so far.
     pub outcome: DdlOutcome,
@@ -69,29 +70,47 @@ impl DdlContext {
         shared::writers_of(session, &self.meta, &self.job, tables.into_iter(), target).await
     }
 
-    /// Returns who else writes to the target table of `table`.
-    pub(super) async fn writers(&self, session: &mut Session, table: &TableSchema) -> Result<OtherWriters, Error> {
-        let others = self.other_writers(session, &table.name, table.target_name()).await?;
-        shared::classify(session, &self.meta, &self.job, table, &others, self.has_loop_guard).await
+    /// Brings the contracts of the statement's tables up to date.
+    pub(super) async fn refresh_contracts(&mut self, session: &mut Session) -> Result<(), Error> {
+        let names: Vec<TableName> = self.ddl.steps.iter().flat_map(DdlStep::tables).cloned().collect();
+        for name in &names {
+            let Some(mut table) = self.outcome.table(name).cloned() else {
+                continue;
+            };
+            let others = self.other_writers(session, name, table.target_name()).await?;
+            table.set_contract(self.role, table.contract().history().clone());
+            contracts::refresh(session, &self.meta, &self.job, &mut table, &others).await?;
+            self.outcome.put(table);
+        }
+        Ok(())
     }
 
-    /// Fails if the target table also contains rows from other writers. Such a table must not be dropped, emptied, renamed or
-    /// reloaded.
-    pub(super) async fn require_sole_writer(&self, session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    /// Returns the reaction to a statement that acts on a whole table or partition.
+    ///
+    /// # Errors
+    /// The job must stop.
+    pub(super) async fn decide(&self, session: &mut Session, table: &TableSchema, event: TableEvent) -> Result<Reaction, Error> {
         let others = self.other_writers(session, &table.name, table.target_name()).await?;
-        let writers = shared::classify(session, &self.meta, &self.job, table, &others, false).await?;
-        let other = match (others.first(), writers) {
-            (Some(other), _) => Some(format!("{} is written", other.who)),
-            (None, OtherWriters::Unknown) => Some("data from another writer (merge = true) is written".into()),
-            (None, OtherWriters::DisjointShards) => Some("a table that has left its job was written".into()),
-            (None, OtherWriters::None | OtherWriters::TargetSite) => None,
-        };
-        // In two-way replication, a filtered table counts as shared, because the target's own site writes the rows outside the
-        // filter.
-        if self.has_loop_guard && (other.is_some() || table.map.as_ref().is_some_and(|map| map.filter.is_some())) {
-            return Err(shared::two_way_table_error(&self.ddl, table));
+        let reaction = contracts::tenancy(session, table, &others).await?.decide(event);
+        if reaction != Reaction::Stop {
+            return Ok(reaction);
         }
-        other.map_or(Ok(()), |other| Err(shared::shared_table_error(&self.ddl, table, &other)))
+        let fix = match (self.role, event) {
+            (TargetRole::Active, TableEvent::Truncate | TableEvent::DropTable) => Remedy::Skip,
+            _ => Remedy::Resync,
+        };
+        Err(self.stop(table, &others, Action::from(fix)))
+    }
+
+    /// Returns the error for a statement that the table's contract does not permit.
+    pub(super) fn stop(&self, table: &TableSchema, others: &[SharedTableWriter], fix: Action) -> Error {
+        let description = contracts::describe(table, others);
+        Error::not_replicable(
+            self.ddl.gtid.to_string(),
+            redactable!("`{}`, while {description}", self.ddl.excerpt()),
+            "a statement that leaves those rows and their keys as they are",
+            fix,
+        )
     }
 
     /// Returns the name that a foreign key must use for this target table. If the table has a staging table, that is the one to
@@ -141,7 +160,12 @@ impl DdlContext {
         for cascade in &mut table.cascades {
             cascade.is_unlogged = self.ddl.has_unlogged_cascades;
         }
-        with_map(table, &self.wanted, left_out).map_err(|faults| self.violates_rules(&faults))
+        let mut table = with_map(table, &self.wanted, left_out).map_err(|faults| self.violates_rules(&faults))?;
+        match before {
+            Some(before) => table.set_contract(self.role, before.contract().history().clone()),
+            None => contracts::take_on_empty(&mut table, self.role, &self.existing_rows),
+        }
+        Ok(table)
     }
 
     /// Returns the features that the statement adds to a table and for which the target has no equivalent.
@@ -226,20 +250,6 @@ impl DdlContext {
         )
     }
 
-    /// Returns the error raised when the source replaces the contents of a table whose deleted rows are kept on the target.
-    pub(super) fn archive_risk_error(&self, table: &TableSchema, reason: &str) -> Error {
-        let target = table.target_name();
-        Error::not_replicable(
-            self.ddl.gtid.to_string(),
-            redactable!(
-                "`{}`, while {target} keeps rows that the source has deleted, and {reason}",
-                self.ddl.excerpt()
-            ),
-            "a table whose keys still identify the rows that the target has kept",
-            "remove the table from the job, rename it on the target to keep its rows as a backup table, and add it to the job again",
-        )
-    }
-
     /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.
     pub(super) fn name_conflict(&self, target: &TableName) -> Error {
         Error::unsuitable(
@@ -252,7 +262,11 @@ impl DdlContext {
 
     /// Like `name_conflict`, for a target table that also has rows of other origins, or rows that are marked as deleted.
     pub(super) fn rows_conflict(&self, table: &TableSchema) -> Error {
-        let rows = table.transforms().part_filter().unwrap_or_default();
+        let rows = table
+            .transforms()
+            .part_filter()
+            .or(table.contract().widest_boundary())
+            .unwrap_or_default();
         Error::unsuitable(
             format!("table {} on the target", table.target_name()),
             redactable!("existing rows with {rows} when the source ran `{}`", self.ddl.excerpt()),

@@ -107,14 +107,19 @@ pub(super) fn renames(
 }
 
 /// Returns the statement's intent in terms of the target table's columns.
-pub(super) fn target_intent(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<ChangeIntent, Error> {
+pub(super) fn target_intent(
+    at: &DdlContext,
+    on_source: &ChangeIntent,
+    before: &TableSchema,
+    after: &TableSchema,
+) -> Result<ChangeIntent, Error> {
     let mut intent = ChangeIntent {
         renamed_columns: Vec::new(),
-        ..at.ddl.intent.clone()
+        ..on_source.clone()
     };
     let mut unclaimed = replicated_columns(before);
     for (source, name) in replicated_columns(after) {
-        let Some(old) = before.columns.iter().find(|old| at.ddl.intent.supplies(&old.name, &source)) else {
+        let Some(old) = before.columns.iter().find(|old| on_source.supplies(&old.name, &source)) else {
             continue;
         };
         let place = unclaimed.iter().position(|(known, _)| *known == old.name).ok_or_else(|| {
@@ -126,6 +131,10 @@ pub(super) fn target_intent(at: &DdlContext, before: &TableSchema, after: &Table
         })?;
         intent.rename_column(&unclaimed.remove(place).1, &name);
     }
+    // A tool's table may lack a column although no statement has dropped it.
+    unclaimed.retain(|(name, _)| {
+        has_name(&on_source.dropped_columns, name) || after.definition.column(on_source.new_column_name(name)).is_some()
+    });
     intent.dropped_columns = unclaimed.into_iter().map(|(_, name)| name).collect();
     Ok(intent)
 }

@@ -7,18 +7,18 @@
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
-use peer_replication::ddl::DdlOutcome;
+use peer_replication::contract::{Reaction, TableEvent};
 use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
+use peer_replication::ddl::{DdlOutcome, DdlPolicy};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::ids::Seq;
 use peer_replication::redactable;
-use peer_replication::resync::ownership::OtherWriters;
 use peer_replication::scope::{ProtectedSchemas, TableSelector};
 use peer_replication::stream::{CatalogChange, Ddl, DdlStep, ListEdit};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{RowHistory, TableSchema};
 use tracing::warn;
 
 use crate::error::Error;
@@ -36,9 +36,12 @@ use crate::sink::tables::ddl_session;
 const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];
 
 /// The job's settings for one schema change.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DdlRequest {
     pub mode: DdlMode,
+    pub policy: DdlPolicy,
+    /// What the job's settings say about rows that it finds on the target.
+    pub existing_rows: RowHistory,
     /// Set if an operator must approve the change, whatever it does.
     pub approval: Option<ApprovalReason>,
     /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
@@ -77,8 +80,8 @@ impl DdlRun {
         let meta = committer.owner().meta().clone();
         let job = committer.owner().job().clone();
         let mut session = committer.owner().connect_for_schema_change().await?;
-        let has_loop_guard = committer.owner().has_loop_guard();
-        if has_loop_guard {
+        let role = committer.owner().target_role();
+        if committer.owner().has_loop_guard() {
             let origin = ddl.origin.through(&committer.committed().get().source_uuid);
             session.set_origin(origin.signed(committer.owner().origin().key()));
         }
@@ -102,7 +105,9 @@ impl DdlRun {
             meta,
             job,
             wanted,
-            has_loop_guard,
+            role,
+            policy: request.policy,
+            existing_rows: request.existing_rows,
             is_paired: request.is_paired,
         };
         let mut run = Self {
@@ -117,7 +122,6 @@ impl DdlRun {
             is_refused: false,
             has_objection: false,
         };
-        run.require_sole_writer().await?;
         let missing = run.at.missing_features();
         let reasons: Vec<ApprovalReason> = request
             .approval
@@ -136,23 +140,21 @@ impl DdlRun {
         Ok(run)
     }
 
-    /// Refuses a statement that acts on a whole target table if that table also contains rows from other writers.
-    async fn require_sole_writer(&mut self) -> Result<(), Error> {
-        let is_whole = |step: &&DdlStep| {
-            matches!(
-                step,
-                DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { by: None, .. } | DdlStep::Rename { .. }
-            )
-        };
-        let steps = self.at.ddl.steps.iter().filter(|_| self.at.mode == DdlMode::Apply);
-        for step in steps.filter(is_whole) {
+    /// Asks the decision table about each step that acts on a whole table, before any of them runs.
+    async fn decide_steps(&mut self) -> Result<(), Error> {
+        for step in &self.at.ddl.steps {
+            let event = match step {
+                DdlStep::Drop { .. } | DdlStep::Replace { by: None, .. } => TableEvent::DropTable,
+                DdlStep::Truncate { .. } => TableEvent::Truncate,
+                DdlStep::Rename { .. } => TableEvent::RenameTable,
+                _ => continue,
+            };
             for table in step.tables().into_iter().filter_map(|name| self.at.outcome.table(name)) {
-                // Dropping or truncating a shard with an origin removes only its own rows.
-                let is_confined = table.transforms().has_origin()
-                    && !matches!(step, DdlStep::Rename { .. })
-                    && self.at.writers(&mut self.session, table).await? != OtherWriters::Unknown;
-                if !is_confined {
-                    self.at.require_sole_writer(&mut self.session, table).await?;
+                if matches!(
+                    self.at.decide(&mut self.session, table, event).await?,
+                    Reaction::Confine | Reaction::Mark
+                ) {
+                    self.plan.confined_tables.insert(table.name.clone());
                 }
             }
         }
@@ -198,10 +200,13 @@ impl DdlRun {
 
     async fn plan_steps(&mut self) -> Result<(), Error> {
         self.plan.is_renamed = self.renames() && self.attempt.is_begun() && self.marker.is_renamed(&mut self.session).await?;
+        self.at.refresh_contracts(&mut self.session).await?;
+        if self.at.mode == DdlMode::Apply && !self.plan.is_renamed {
+            self.decide_steps().await?;
+        }
         let earlier = EarlierAttempts {
             attempt: &self.attempt,
             is_renamed: self.plan.is_renamed,
-            accepts_contradictions: self.attempt.is_approved(ApprovalReason::Shards, self.restarts),
         };
         // First record any information about the online schema change tool (gh-ost or pt-online-schema-change), because the plan
         // for swapping in the ghost table depends on it.
@@ -314,9 +319,6 @@ impl DdlRun {
         if self.has_objection {
             return self.record_pause(&[ApprovalReason::Plan], committer).await;
         }
-        if matches!(error, Error::ShardsDisagree { .. }) {
-            return self.record_pause(&[ApprovalReason::Shards], committer).await;
-        }
         if !self.is_refused {
             return Ok(());
         }
@@ -392,11 +394,8 @@ async fn can_exchange(session: &mut Session, at: &DdlContext, names: [&TableName
         let table = at.known(name)?;
         is_possible = is_possible
             && at.outcome.is_complete(name)
-            && table
-                .map
-                .as_ref()
-                .is_none_or(|map| map.has_all_rows() && map.columns.is_empty())
-            && at.other_writers(session, name, table.target_name()).await?.is_empty();
+            && table.map.as_ref().is_none_or(|map| map.columns.is_empty())
+            && at.decide(session, table, TableEvent::ExchangePartition).await? == Reaction::Apply;
     }
     Ok(is_possible)
 }

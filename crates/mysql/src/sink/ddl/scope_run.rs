@@ -9,13 +9,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
+use peer_replication::contract::Occupancy;
 use peer_replication::copy::deferred_indexes;
+use peer_replication::ddl::DdlAction;
+use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::ids::Seq;
-use peer_replication::resync::ownership::OtherWriters;
-use peer_replication::stream::{CopyRow, ExistingRowsAction, ScopeChange};
+use peer_replication::resync::definition::without_skipped_columns;
+use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ScopeChange};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableSchema, TableState};
+use peer_schema::table::{TableSchema, TableState, TargetRole};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -29,7 +32,7 @@ use crate::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::sink::ddl::{foreign_keys, staging};
 use crate::sink::ownership::shared_store;
 use crate::sink::table_manager::TableManager;
-use crate::sink::tables::{create, ddl_session, triggers};
+use crate::sink::tables::{contracts, create, ddl_session, triggers};
 use crate::sink::target_tables::TargetTables;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
@@ -68,6 +71,7 @@ impl KeepAlive {
 /// Creates the missing tables, then commits the scope change. The scope change is the last item of the current stream.
 pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
     let before = committer.committed().get().clone();
+    let mut change = with_contracts(change, &before, registry, committer.owner().target_role())?;
     let mut after: Vec<TableSchema> = before.tables.clone();
     after.retain(|table| !change.affects(&table.name));
     let mut present: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
@@ -88,7 +92,6 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         committer.session().await?.session().set_origin(origin);
     }
     let mut copy = Vec::new();
-    let mut change = change.clone();
     ddl_session::relax_checks(committer.session().await?.session()).await?;
     let mut alive = KeepAlive::new();
     for table in before.tables.iter().filter(|_| is_restart) {
@@ -110,27 +113,24 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let known = known.filter(|known| known.has_same_destination(&by.table));
-        by.table.state = known.map(|known| known.state.clone()).unwrap_or_default();
-        by.table.state.keeps_rows |= is_restart && registry.skips_truncate();
-        let exists = known.is_some() && table_exists(&mut *committer.owner().control().await?, by.table.target_name()).await?;
-        let mut manager = TableManager::new(committer, registry);
-        let prepared = if exists {
-            // A table that leaves the job now still has its rows on the target.
-            let mut writers = manager.writers(&after, &by.table).await?;
-            if let (OtherWriters::None, Some(known)) = (writers, known) {
-                writers = manager.writers(&before.tables, known).await?;
-            }
-            by.table.state.was_shared |= matches!(writers, OtherWriters::DisjointShards | OtherWriters::Unknown);
-            manager.prepare_resync(&after, known, &mut by.table, writers).await?
-        } else {
-            by.table.state = TableState::default();
-            manager.create_table(&after, &mut by.table, true, &mut present).await?
-        };
-        if prepared.is_new {
+        let exists = table_exists(&mut *committer.owner().control().await?, by.table.target_name()).await?;
+        if !exists {
             let owner = committer.owner();
             let mut control = owner.control().await?;
             shared_store::forget(&mut control, owner.meta(), owner.job(), owner.epoch(), by.table.target_name()).await?;
         }
+        let mut manager = TableManager::new(committer, registry);
+        let prepared = if exists && known.is_some() {
+            let is_requested = is_restart
+                || before
+                    .scope
+                    .as_ref()
+                    .is_some_and(|scope| scope.is_older(&change.scope, &by.table.name));
+            manager.prepare_resync(&after, known, &mut by.table, is_requested).await?
+        } else {
+            by.table.state = TableState::default();
+            manager.create_table(&after, &mut by.table, true, &mut present).await?
+        };
         let defers_indexes = prepared.is_new && !deferred_indexes(&by.table.on_target(), by.rows_estimate).is_empty();
         copy.push(CopyRow {
             since: by.since.clone(),
@@ -142,12 +142,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     committer.execute(&strict_mode()).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
-    let mut targets = before.tables.iter().map(|table| table.target_name().clone()).counts();
-    targets.retain(|_, tables| *tables > 1);
     let mut progress = change.progress_after(before, copy);
-    for table in &mut progress.tables {
-        table.state.was_shared |= targets.contains_key(table.target_name());
-    }
     progress.seq = progress.seq.next();
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
     for table in &given_up {
@@ -162,6 +157,50 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         "tables of the job changed"
     );
     Ok(seq)
+}
+
+/// Returns the change without what `on_ddl` skips, and with the recorded state of each table that keeps its target table.
+fn with_contracts(
+    change: &ScopeChange,
+    before: &Progress,
+    settings: &TargetTables,
+    role: TargetRole,
+) -> Result<ScopeChange, Error> {
+    let mut change = change.clone();
+    let policy = settings.on_ddl();
+    let is_skipped = |name: &TableName| {
+        policy.action(DdlKind::CreateTable) == DdlAction::Skip
+            && before.catalog.is_skipped(name)
+            && !change.scope.resyncs().contains_key(&name.to_string())
+    };
+    for skipped in change.copied.extract_if(.., |by| is_skipped(&by.table.name)) {
+        if let Some(restart) = &mut change.restart {
+            restart.catalog.add_skipped(&skipped.table.name);
+        }
+    }
+    let wanted = change.scope.selector();
+    for table in change.copied.iter_mut().map(|by| &mut by.table) {
+        let Some(known) = before
+            .tables
+            .iter()
+            .find(|known| known.name == table.name && known.has_same_destination(table))
+        else {
+            table.state = TableState::default();
+            continue;
+        };
+        *table = without_skipped_columns(known, table.clone(), policy, &wanted).map_err(|mut faults| {
+            let fix = Action::edit_job("remove alter-table from `on_ddl` and `filter.skip`");
+            Error::unsuitable_because(Diagnostic {
+                fix,
+                ..faults.swap_remove(0)
+            })
+        })?;
+        table.state = known.state.clone();
+        let mut history = known.contract().history().clone();
+        history.has_truncated_rows |= change.restart.is_some() && settings.existing_rows().has_truncated_rows;
+        table.set_contract(role, history);
+    }
+    Ok(change)
 }
 
 /// Drops the constraints that `table`, one of `tables`, has lost in the skipped part of the log, unless it is shared with other source
@@ -184,8 +223,8 @@ async fn drop_former_constraints(
     if former.is_empty() {
         return Ok(());
     }
-    let writers = TableManager::new(committer, registry).writers(tables, table).await?;
-    if !matches!(writers, OtherWriters::None | OtherWriters::TargetSite) {
+    let (table, others) = contracts::current(committer.owner(), tables, table).await?;
+    if contracts::recorded_tenancy(&table, &others).occupancy != Occupancy::Exclusive {
         return Ok(());
     }
     let table = table.live_target_definition();

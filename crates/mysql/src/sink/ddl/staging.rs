@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
-use crate::sink::tables::{create, ddl_session};
+use crate::sink::tables::{contracts, create, ddl_session};
 
 /// Creates the staging table for `table`, which must not exist. `present` lists the job's tables on the target.
 pub(super) async fn create(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
@@ -63,10 +63,12 @@ pub(super) async fn release_constraints(
 }
 
 /// Replaces the live table with its complete staging table.
-pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
+    let live = table.target_name();
     let staging = staging_name(live);
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
+        contracts::require_replaceable(session, table).await?;
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))
         } else {

@@ -3,8 +3,9 @@
 //! At most one step is unsafe to repeat. The `run` module has already planned that step, and determined whether an earlier owner
 //! executed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use peer_replication::contract::{Reaction, surplus_reaction};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
@@ -14,7 +15,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::reshape::name_after;
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{ColumnRole, TableSchema};
+use peer_schema::table::{ColumnRole, RowProvenance, TableSchema, TableState};
 use tracing::{info, warn};
 
 use crate::error::Error;
@@ -26,7 +27,7 @@ use crate::sink::ddl::journal::Marker;
 use crate::sink::ddl::{foreign_keys, mapped, staging};
 use crate::sink::resync::preparation::{self, PreparedTable};
 use crate::sink::tables::create::{self, Content};
-use crate::sink::tables::{ddl_session, shared};
+use crate::sink::tables::{contracts, ddl_session, shared};
 use crate::source::chunks::chunk_reader::filter_sql;
 
 /// The plan that `run` prepared before the first step.
@@ -36,6 +37,8 @@ pub(super) struct StepPlan {
     pub alteration: Option<Alteration>,
     /// For `DdlStep::Exchange`: whether the statement must still run. `None` if both tables are copied again instead.
     pub exchange: Option<bool>,
+    /// The tables in which a `DROP` or `TRUNCATE` affects only the job's own rows.
+    pub confined_tables: BTreeSet<TableName>,
     /// Whether an earlier owner has renamed the tables, which implies that all preceding steps are done.
     pub is_renamed: bool,
 }
@@ -143,10 +146,10 @@ impl Steps<'_> {
     }
 
     async fn create(&mut self, name: &TableName) -> Result<(), Error> {
-        let table = self.at.resolved_table(name, &[])?;
-        let target = table.target_name();
+        let mut table = self.at.resolved_table(name, &[])?;
+        let target = &table.target_name().clone();
         self.at.protected.check_writable(target).map_err(Error::unsuitable_because)?;
-        if self.applies() && self.create_target(&table).await? {
+        if self.applies() && self.create_target(&mut table).await? {
             let expected = self.at.target_definition(&table);
             let found = inspect::definition(self.session, target).await?.unwrap_or_default();
             alteration::require_expected(self.at, target, &expected, &differences(&expected, &found))?;
@@ -168,34 +171,45 @@ impl Steps<'_> {
     }
 
     /// Creates the target table, and returns true. If other shards already write to it, checks the existing table instead.
-    async fn create_target(&mut self, table: &TableSchema) -> Result<bool, Error> {
+    async fn create_target(&mut self, table: &mut TableSchema) -> Result<bool, Error> {
         let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
         shared::check(table, &others)?;
-        if table.transforms().shares_table() {
-            if shared::has_own_rows(self.session, table).await? {
-                return Err(self.at.rows_conflict(table));
-            }
-        } else if others.is_empty() && !table.is_merged() {
+        let is_part = table.transforms().part_filter().is_some();
+        if !is_part && others.is_empty() && table.contract().history().provenance != RowProvenance::Mixed {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
+        } else if contracts::take_on(self.session, table, self.at.role, self.at.existing_rows.clone()).await?
+            && table.contract().history().provenance != RowProvenance::Mixed
+        {
+            return Err(self.at.rows_conflict(table));
+        } else if !others.is_empty() {
+            preparation::admit_shard(self.session, table, &others).await?;
         }
         let present: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
         let mut ensured = create::ensure(self.session, &table.on_target(), &present, Content::Accepted).await;
         if let Err(Error::Unsuitable(refusal)) = &mut ensured
-            && table.transforms().shares_table()
+            && is_part
         {
             refusal.fix = Action::manual("remove the differences with ALTER TABLE on the target")
                 .note("Do not drop the table, which may hold rows that the source no longer has.");
         }
         let is_created = ensured?;
-        shared::record(self.session, &self.at.meta, &self.at.job, table, &others).await?;
+        contracts::join(self.session, &self.at.meta, &self.at.job, table, &others).await?;
         Ok(is_created)
     }
 
     /// Takes over the definition that was looked up on the source, and starts the table's copy or resynchronization.
     async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
         let mut by = by.clone();
-        by.table.choose_plain_columns(self.at.server);
         let name = by.table.name.clone();
+        by.table.state = TableState::default();
+        by.table.choose_plain_columns(self.at.server);
+        match self.at.outcome.table(&name) {
+            Some(known) => {
+                by.table.set_contract(self.at.role, known.contract().history().clone());
+                by.table.state.replaced_rows.clone_from(&known.state.replaced_rows);
+            }
+            None => contracts::take_on_empty(&mut by.table, self.at.role, &self.at.existing_rows),
+        }
         let target = by.table.target_name();
         self.at.protected.check_writable(target).map_err(Error::unsuitable_because)?;
         if !self.applies() {
@@ -211,14 +225,16 @@ impl Steps<'_> {
         };
         match known {
             Some(known) if !is_pending && table_exists(self.session, target).await? => {
-                let writers = self.at.writers(self.session, &known).await?;
                 let others = self.at.other_writers(self.session, &name, known.target_name()).await?;
-                by.table.state = known.state.clone();
-                plan = preparation::prepare(self.session, Some(&known), &mut by.table, writers, &others).await?;
+                by.table.state = TableState {
+                    contract: by.table.state.contract.take(),
+                    ..known.state.clone()
+                };
+                plan = preparation::prepare(self.session, Some(&known), &mut by.table, &others, &self.at.policy).await?;
             }
             Some(_) => {}
             None => {
-                self.create_target(&by.table).await?;
+                self.create_target(&mut by.table).await?;
                 plan.old_rows = ExistingRowsAction::None;
             }
         }
@@ -375,12 +391,14 @@ impl Steps<'_> {
             .table(name)
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
-            if table.keeps_deleted_rows() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
-                return Err(self.at.archive_risk_error(table, "the source table no longer exists"));
+            if surplus_reaction(table) == Reaction::Skip
+                && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase)
+            {
+                return Err(self.at.stop(table, &[], contracts::set_aside(table, &[])));
             }
             let target = table.target_name().clone();
             self.at.protected.check_writable(&target).map_err(Error::unsuitable_because)?;
-            if table.transforms().shares_table() {
+            if self.plan.confined_tables.contains(name) {
                 self.delete_own_rows(&table.clone()).await?;
             } else {
                 self.abandon_staging(name).await?;
@@ -401,12 +419,14 @@ impl Steps<'_> {
     async fn truncate(&mut self, name: &TableName) -> Result<(), Error> {
         self.at.outcome.invalidate_ghosts(name);
         let mut table = self.at.known(name)?.clone();
-        table.state.keeps_rows = !self.applies() && (table.state.keeps_rows || self.at.mode == DdlMode::Skip);
+        if self.at.mode != DdlMode::Returning {
+            table.amend_contract(|history| history.has_truncated_rows = !self.applies());
+        }
         self.at.outcome.put(table.clone());
         if !self.applies() {
             return Ok(());
         }
-        if table.transforms().shares_table() {
+        if self.plan.confined_tables.contains(name) {
             return self.delete_own_rows(&table).await;
         }
         let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
@@ -417,9 +437,9 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of one origin, or marks them as deleted, in one transaction. It is safe to repeat.
+    /// Deletes the rows within the boundary, or marks them as deleted, in one transaction. It is safe to repeat.
     async fn delete_own_rows(&mut self, source: &TableSchema) -> Result<(), Error> {
-        let part = source.owned_part(None);
+        let part = source.owned_part(source.contract().boundary());
         self.at
             .protected
             .check_writable(&part.name)

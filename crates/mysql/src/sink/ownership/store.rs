@@ -4,7 +4,6 @@
 //! job. The commands `stop --fence`, `submit --adopt`, `purge --target` and `conflicts` also use it. Each call opens and closes
 //! its own session. `fence` enforces the epoch rules. Fencing out, adopting and purging all evict the current owner first.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -101,16 +100,6 @@ impl Ownership {
         let scope = progress_store::read_json(&mut session, &self.meta, job, "scope").await?;
         session.close().await;
         Ok(scope)
-    }
-
-    /// Returns the target tables that a job has shared, and for each whether one of its writers had `merge = true`.
-    pub async fn shared_tables(&self, job: &JobId) -> Result<HashMap<TableName, bool>, Error> {
-        let Some(mut session) = self.open().await? else {
-            return Ok(HashMap::new());
-        };
-        let tables = shared_store::read(&mut session, &self.meta, job).await?;
-        session.close().await;
-        Ok(tables)
     }
 
     /// Returns the copy progress of a table; `None` if the job does not copy it.

@@ -58,7 +58,9 @@ pub(super) async fn check(
         }
         if !found.contains_key(name) {
             let object = format!("table {name} on the target");
-            findings.push(Check::new(ErrorCode::TargetTable, &object).ok("does not exist, will be created"));
+            findings.push(
+                Check::new(ErrorCode::TargetTable, &object).ok(format!("does not exist, will be created ({})", table.kind)),
+            );
             continue;
         }
         present.push(name.clone());
@@ -124,7 +126,7 @@ async fn check_table(
         ));
     }
     if existing.is_none() || !has_rows(session, name).await? {
-        return Ok(check.ok("exists, with a compatible definition"));
+        return Ok(check.ok(format!("exists, with a compatible definition ({})", table.kind)));
     }
     let consequence = match existing {
         Some(ExistingTable::Truncate) => "they will be deleted before the copy",
@@ -209,7 +211,8 @@ fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> T
 fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<String> {
     let table = expected_table(wanted, &found.columns, flavor);
     let columns = flavor.stored_columns(&table.on_target().columns);
-    let mismatches = compatibility::column_differences(&columns, &found.columns, &found.definition.required_columns());
+    let existing = compatibility::in_required_order(found.columns.clone(), &columns, wanted.kind);
+    let mismatches = compatibility::column_differences(&columns, &existing, &found.definition.required_columns());
     if !mismatches.is_empty() {
         return mismatches;
     }

@@ -9,13 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::mark_deleted;
-use peer_replication::resync::ownership::{OtherWriters, OwnedRows};
+use peer_replication::contract::Reaction;
 use peer_replication::resync::{ListingMatch, RowHasher, SummaryMatch};
 use peer_replication::stream::{ComparedChunk, CopyRow, ResyncAnswer, ResyncStep, RowHash, StepContent};
 use peer_schema::quote;
 use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Key, Row};
-use peer_schema::table::ColumnRole;
 use tokio::time::sleep;
 
 use crate::connector::Database;
@@ -23,6 +22,7 @@ use crate::error::Error;
 use crate::sink::conflicts::local_writes::ChangeKind;
 use crate::sink::conflicts::stale_tables::StaleTable;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
+use crate::sink::tables::contracts;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::sink::target::Target;
 use crate::source::chunks::chunk_reader::{ChunkReader, force_index};
@@ -124,8 +124,10 @@ impl Comparer {
         let overflowing = format!("{owned} AND NOT ({})", stale.encodable_rows());
         let mut left = self.count(&overflowing, target).await?;
         let mut deleted = 0;
-        let may_delete = stale.ownership.rows != OwnedRows::None && stale.table.column_with(ColumnRole::DeletedAt).is_none();
-        if left > 0 && may_delete && stale.ownership.writers != OtherWriters::TargetSite {
+        if left > 0 && stale.on_surplus == Reaction::Stop {
+            return Err(contracts::unconfirmed_rows_error(&stale.table.name));
+        }
+        if left > 0 && stale.on_surplus == Reaction::Apply && !target.committer().owner().has_loop_guard() {
             target.resolver().require_ownership(step.chunk.table).await?;
             let next = target.committer().committed().next();
             target.committer().commit_deleting(&overflowing, next).await?;
@@ -180,7 +182,7 @@ impl Comparer {
         target: &mut Target,
     ) -> Result<Bytes, Error> {
         let chunk = &step.chunk;
-        let may_delete = stale.ownership.rows != OwnedRows::None;
+        let may_delete = matches!(stale.on_surplus, Reaction::Apply | Reaction::Mark);
         let visit = |found: &mut Surplus<'_>, row: &Row, hash| {
             if !found.listing.is_surplus(hash) {
                 return true;
@@ -226,6 +228,9 @@ impl Comparer {
             if let (Some(unread), Some(_)) = (&unread, &low) {
                 found = unread.clone();
             }
+        }
+        if found.left > 0 && stale.on_surplus == Reaction::Stop {
+            return Err(contracts::unconfirmed_rows_error(&stale.table.name));
         }
         if found.left > 0 {
             self.left_rows.insert(chunk.id, found.left);
@@ -335,7 +340,7 @@ impl Comparer {
                         if sql.table().changes_unique_value(&before, after).map_err(bad_row)?
                             || hasher.has_same_input(&before, after).map_err(bad_row)? =>
                     {
-                        if stale.ownership.has_all_columns() {
+                        if !stale.has_foreign_columns {
                             deletes.push(Change::Delete { table, before });
                         }
                         writes.push(insert(after));

@@ -4,24 +4,28 @@
 //! It runs before the commit that marks the table for resynchronization, and can be repeated after a crash.
 
 use mysql_async::prelude::Queryable;
+use peer_replication::contract::{
+    ExpectedTable, ForeignParts, Reaction, Reconciliation, TableEvent, Tenancy, key_event, owned_rows, surplus_reaction,
+};
+use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
-use peer_replication::resync::definition::{alignment, defer_unique_keys, has_same_order};
-use peer_replication::resync::ownership::{OtherWriters, OwnedRows, TableOwnership};
+use peer_replication::resync::definition::{defer_unique_keys, has_same_order, protected_columns, restrict_to_policy};
 use peer_replication::stream::ExistingRowsAction;
-use peer_schema::definition::{ChangeIntent, ColumnDefault, ColumnDefinition, DdlSession, TableChange, TableDefinition};
+use peer_schema::definition::{
+    ChangeIntent, ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition,
+};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
-use peer_schema::sql::name::TableName;
+use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::compatibility::key_difference;
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, RowProvenance, TableSchema, TargetRole};
 use tracing::info;
 
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::tables::shared::{SharedTableWriter, has_rows_where};
-use crate::sink::tables::{counters, create, ddl_session};
-use crate::source::chunks::chunk_reader::filter_sql;
+use crate::sink::tables::{contracts, counters, create, ddl_session};
 
 /// A table of the target before its copy.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,8 +45,8 @@ pub(crate) async fn prepare(
     session: &mut Session,
     known: Option<&TableSchema>,
     table: &mut TableSchema,
-    writers: OtherWriters,
     others: &[SharedTableWriter],
+    policy: &DdlPolicy,
 ) -> Result<PreparedTable, Error> {
     let server = session.flavor().server();
     let name = table.target_name().clone();
@@ -57,93 +61,153 @@ pub(crate) async fn prepare(
     table.keep_plain_columns(known);
     table.keep_generated(&Column::all(&current));
     let on_target = table.live_target_definition().into_owned();
-    let wanted = create::translated(&on_target, server);
-    let given = known.map(|known| create::translated(&known.live_target_definition(), server));
-    let all_given: Vec<_> = given.iter().chain([&wanted]).collect();
-    let ownership = TableOwnership::new(table, writers, &current, &all_given);
-    let shard = |other: &SharedTableWriter| create::translated(&other.table.live_target_definition(), server);
-    let shards: Vec<_> = others.iter().map(shard).collect();
-    // Another writer of the same rows may have added the column for the source.
-    let part = known.map(|known| filter_sql(&known.owned_part(None))).transpose()?;
-    let own_rows = match (writers, &ownership.rows) {
-        (OtherWriters::None, _) => Some("TRUE"),
-        (OtherWriters::DisjointShards, OwnedRows::All) => part.as_deref(),
-        (OtherWriters::DisjointShards, OwnedRows::Matching(condition)) => Some(condition.as_str()),
-        _ => None,
+    if was_staged {
+        return Ok(stage(known, table, server));
+    }
+    let mut wanted = create::translated(&on_target, server);
+    let mut recorded = known.map(|known| create::translated(&known.live_target_definition(), server));
+    if let Some(recorded) = &mut recorded {
+        restrict_to_policy(recorded, &mut wanted, &current, policy);
+    }
+    let protected = known.map(|known| protected_columns(known, table, policy)).unwrap_or_default();
+    let foreign = ForeignParts::new(table, &current, &recorded.iter().chain([&wanted]).collect::<Vec<_>>());
+    let tenancy = Tenancy::new(
+        table,
+        contracts::tenancy(session, known.unwrap_or(table), others).await?.occupancy,
+    );
+    let other_key = key_difference(&on_target, &current);
+    let on_new_key = tenancy.decide(TableEvent::RewriteKey);
+    if let (Some(difference), Reaction::Stop) = (&other_key, on_new_key) {
+        let found = format!("{difference}, while {}", contracts::describe(table, others));
+        return Err(Error::unsuitable(
+            format!("table {name} on the target"),
+            found,
+            "the source's key",
+            contracts::set_aside(table, others),
+        ));
+    }
+    let reconciliation = Reconciliation {
+        tenancy,
+        current: &current,
+        recorded: recorded.as_ref(),
+        wanted: &wanted,
+        intent: None,
+        shards: &contracts::other_shards(others, server),
+        retired_columns: &table.contract().history().retired_columns.clone(),
+        protected_columns: &protected,
+        may_narrow: false,
     };
-    if let (Some(given), Some(own_rows), false) = (&given, own_rows, was_staged) {
-        let is_claimed = |own: &&ColumnDefinition| {
-            wanted.column(&own.name).is_some() && shards.iter().chain([given]).all(|table| table.column(&own.name).is_none())
-        };
-        for column in current.columns.iter().filter(is_claimed) {
-            require_no_values(session, &name, own_rows, column).await?;
+    let mut expected = reconciliation
+        .expected()
+        .map_err(|conflict| contracts::column_conflict_error(table, &current, &conflict))?;
+    if let Some(known) = known {
+        require_unused_columns(session, known, &current, &expected.claimed_columns).await?;
+    }
+    table.amend_contract(|history| history.retired_columns.clone_from(&expected.retired_columns));
+    table.state.foreign_indexes = foreign.indexes;
+    table.state.replaced_rows = known.unwrap_or(table).contract().widest_boundary();
+    let may_replace = on_new_key == Reaction::Stage
+        && surplus_reaction(table) == Reaction::Apply
+        && foreign.columns.is_empty()
+        && protected.is_empty();
+    let is_rewritten = known
+        .is_some_and(|known| key_event(&known.live_target_definition(), &on_target, &ChangeIntent::default(), false).is_some());
+    if may_replace && (is_rewritten || other_key.is_some() || !has_same_order(&on_target, &expected.after)) {
+        return Ok(stage(known, table, server));
+    }
+    let lacks_indexes = defer_unique_keys(&mut expected.after, &current);
+    match alter(session, &on_target, &expected, ddl_session::resync_mode(table, tenancy)).await {
+        Ok(()) => {}
+        Err(error) if error.disposition() != Disposition::Fatal || error.is_missing_privilege() => return Err(error),
+        Err(error) if may_replace => {
+            info!(table = %name, %error, "the table cannot be altered");
+            return Ok(stage(known, table, server));
         }
+        Err(Error::Unsuitable(mut refusal)) => {
+            refusal.fix =
+                Action::manual("remove these differences with ALTER TABLE on the target").then(Remedy::ResyncKeepingPosition);
+            return Err(Error::Unsuitable(refusal));
+        }
+        Err(error) => return Err(error),
     }
-    if writers == OtherWriters::DisjointShards {
-        let dropped = given
-            .iter()
-            .flat_map(|given| &given.columns)
-            .map(|column| column.name.clone());
-        table.state.retired_columns.extend(dropped);
-        table.state.retired_columns.retain(|name| wanted.column(name).is_none());
+    if let Some(next) = wanted.counter {
+        counters::raise(session, &name, next).await?;
     }
-    let may_replace = ownership.is_sole_writer() && ownership.has_all_columns();
+    Ok(PreparedTable {
+        is_new: false,
+        old_rows: ExistingRowsAction::Compared,
+        lacks_indexes,
+    })
+}
 
-    let (before, mut after) = alignment(given.as_ref(), &wanted, &current, &ownership, &shards);
-    let lacks_indexes = defer_unique_keys(&mut after, &current);
-    let has_same_key = key_difference(&on_target, &current).is_none() && has_same_order(&on_target, &after);
-    let refusal = if was_staged || may_replace && !has_same_key {
-        None
-    } else {
-        let change = TableChange {
-            before: &before,
-            after: &after,
-            intent: &ChangeIntent::default(),
-        };
-        let altering = async {
-            let settings = DdlSession {
-                sql_mode: ddl_session::resync_mode(&ownership),
-                ..DdlSession::default()
-            };
-            ddl_session::alter_before_resync(session, &name, change, &current, &settings).await?;
-            create::require_suitable(session, &on_target).await
-        };
-        match altering.await {
-            Ok(()) => {
-                if let Some(next) = wanted.counter {
-                    counters::raise(session, &name, next).await?;
-                }
-                return Ok(PreparedTable {
-                    is_new: false,
-                    old_rows: ExistingRowsAction::Compared,
-                    lacks_indexes,
-                });
-            }
-            Err(error) if may_replace && error.disposition() == Disposition::Fatal && !error.is_missing_privilege() => {
-                Some(error)
-            }
-            Err(mut error) => {
-                if let Error::Unsuitable(refusal) = &mut error
-                    && !may_replace
-                {
-                    refusal.fix = Action::manual("remove these differences with ALTER TABLE on the target")
-                        .then(Remedy::ResyncKeepingPosition);
-                }
-                return Err(error);
-            }
-        }
+/// Lets the table of other shards accept the rows of the new shard `table` too. Does nothing if it already does, or does not exist.
+pub(crate) async fn admit_shard(session: &mut Session, table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
+    let on_target = table.live_target_definition();
+    let Some(current) = inspect::definition(session, &on_target.name).await? else {
+        return Ok(());
     };
-    info!(table = %name, ?refusal, "the table cannot be resynchronized in place, and is copied into a staging table");
+    if key_difference(&on_target, &current).is_some() || create::differences(session, &on_target).await?.is_empty() {
+        return Ok(());
+    }
+    let server = session.flavor().server();
+    let reconciliation = Reconciliation {
+        tenancy: contracts::recorded_tenancy(table, others),
+        current: &current,
+        recorded: None,
+        wanted: &create::translated(&on_target, server),
+        intent: None,
+        shards: &contracts::other_shards(others, server),
+        retired_columns: &[],
+        protected_columns: &[],
+        may_narrow: false,
+    };
+    let expected = reconciliation
+        .expected()
+        .map_err(|conflict| contracts::column_conflict_error(table, &current, &conflict))?;
+    alter(session, &on_target, &expected, ddl_session::LOSSLESS_MODE).await
+}
+
+async fn alter(session: &mut Session, on_target: &TableSchema, expected: &ExpectedTable, sql_mode: u64) -> Result<(), Error> {
+    let change = TableChange {
+        before: &expected.before,
+        after: &expected.after,
+        intent: &expected.intent,
+    };
+    let settings = DdlSession {
+        sql_mode,
+        ..DdlSession::default()
+    };
+    ddl_session::alter_before_resync(session, &on_target.name, change, &expected.before, &settings).await?;
+    create::require_suitable(session, on_target).await
+}
+
+fn stage(known: Option<&TableSchema>, table: &mut TableSchema, server: ServerVersion) -> PreparedTable {
+    info!(table = %table.target_name(), "the table cannot be resynchronized in place, and is copied into a staging table");
     table.choose_plain_columns(server);
     table.keep_plain_columns(known);
     table.state.is_staged = true;
-    if !was_staged {
-        table.state.foreign_indexes = ownership.foreign_indexes;
-    }
-    Ok(PreparedTable {
+    PreparedTable {
         old_rows: ExistingRowsAction::Dropped,
         ..PreparedTable::default()
-    })
+    }
+}
+
+/// Fails if a resynchronization would overwrite values in `claimed`, the columns that only the target had.
+async fn require_unused_columns(
+    session: &mut Session,
+    known: &TableSchema,
+    current: &TableDefinition,
+    claimed: &[String],
+) -> Result<(), Error> {
+    // Another writer of the same rows may have added the column for the source.
+    if known.contract().target() == TargetRole::Active || known.contract().history().provenance == RowProvenance::Mixed {
+        return Ok(());
+    }
+    let rows = owned_rows(known, current, [].iter()).unwrap_or_else(|| "TRUE".into());
+    for column in current.columns.iter().filter(|column| has_name(claimed, &column.name)) {
+        require_no_values(session, known.target_name(), &rows, column).await?;
+    }
+    Ok(())
 }
 
 /// Fails if the table has rows that are marked as deleted in a column that its new rule does not use. They would count as surplus.

@@ -7,16 +7,17 @@
 
 use std::time::Duration;
 
+use peer_replication::contract::{Reaction, Tenancy, surplus_reaction};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::JobId;
-use peer_replication::resync::ownership::TableOwnership;
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
 use peer_replication::scope::shadow_schema;
 use peer_schema::definition::{ChangeIntent, ColumnDefault, DdlSession, TableChange, TableDefinition, sql_mode};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
+use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -114,8 +115,8 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
 
 /// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
 /// all.
-pub(crate) fn resync_mode(ownership: &TableOwnership) -> u64 {
-    if ownership.has_all_rows() {
+pub(crate) fn resync_mode(table: &TableSchema, tenancy: Tenancy) -> u64 {
+    if tenancy.is_replica() && surplus_reaction(table) == Reaction::Apply {
         LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
     } else {
         LOSSLESS_MODE

@@ -15,7 +15,7 @@ mod start;
 use std::collections::BTreeMap;
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{RowHistory, RowProvenance, TableSchema, TargetRole};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -172,6 +172,10 @@ impl JobSpec {
         [Task::Source, Task::Sink]
             .into_iter()
             .filter_map(|task| self.database(task).group())
+    }
+
+    pub fn target_role(&self) -> TargetRole {
+        self.sink.as_mysql().map_or(TargetRole::Kafka, MysqlSink::role)
     }
 
     /// Whether the job has `loop = "guard"`, and so may take part in circular replication.
@@ -454,6 +458,29 @@ fn default_meta_schema() -> String {
 impl MysqlSink {
     pub fn skips_truncate(&self) -> bool {
         self.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip
+    }
+
+    pub fn role(&self) -> TargetRole {
+        if self.has_loop_guard {
+            TargetRole::Active
+        } else {
+            TargetRole::Replica
+        }
+    }
+
+    /// Returns what these settings say about rows that the job finds within a table's boundary.
+    pub fn history_of_existing_rows(&self) -> RowHistory {
+        RowHistory {
+            provenance: match self.existing_table {
+                ExistingTable::Merge => RowProvenance::Mixed,
+                ExistingTable::Sync => RowProvenance::Own,
+                // Two-way replication declares that both sites hold the same table.
+                _ if self.has_loop_guard => RowProvenance::Own,
+                ExistingTable::Empty | ExistingTable::Truncate | ExistingTable::Drop => RowProvenance::Unconfirmed,
+            },
+            has_truncated_rows: self.skips_truncate(),
+            ..RowHistory::default()
+        }
     }
 }
 

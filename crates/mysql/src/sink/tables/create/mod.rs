@@ -309,7 +309,8 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
 pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
     let found = inspect::definition(session, &table.name).await?.unwrap_or_default();
     let wanted = session.flavor().stored_columns(&table.columns);
-    let mut mismatches = compatibility::column_differences(&wanted, &Column::all(&found), &found.required_columns());
+    let columns = compatibility::in_required_order(Column::all(&found), &wanted, table.contract().kind());
+    let mut mismatches = compatibility::column_differences(&wanted, &columns, &found.required_columns());
     mismatches.extend(compatibility::key_difference(table, &found));
     Ok(mismatches)
 }

@@ -1,0 +1,291 @@
+//! Gathers the evidence for a table's contract on the target, and words the stops of the decision table
+//! (docs/algorithms/contracts.md).
+
+use itertools::Itertools;
+use peer_replication::contract::{ColumnConflict, Occupancy, OtherShard, Tenancy, owned_rows};
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::ids::JobId;
+use peer_replication::job::JobSpec;
+use peer_schema::definition::{ServerVersion, TableDefinition};
+use peer_schema::filter::RowFilter;
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::{RowHistory, RowProvenance, TableSchema, TargetRole};
+
+use crate::connector::Connector;
+use crate::error::Error;
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::sink::owner::Owner;
+use crate::sink::ownership::meta::Meta;
+use crate::sink::ownership::shared_store;
+use crate::sink::tables::create;
+use crate::sink::tables::shared::{self, SharedTableWriter, declares_merge, has_rows_where};
+use crate::suggested_sql::rename_to_backup;
+
+/// Gives a table that is new to the job its contract, and returns whether the target has current rows within its boundary.
+/// `existing` is what the job's settings say about such rows.
+pub(crate) async fn take_on(
+    session: &mut Session,
+    table: &mut TableSchema,
+    target: TargetRole,
+    existing: RowHistory,
+) -> Result<bool, Error> {
+    take_on_empty(table, target, &existing);
+    let Some(current) = inspect::definition(session, table.target_name()).await? else {
+        return Ok(false);
+    };
+    let mut rows = owned_rows(table, &current, [].iter()).unwrap_or_else(|| "TRUE".into());
+    if let Some(mark) = table.transforms().deleted_at().filter(|name| current.column(name).is_some()) {
+        rows = format!("{rows} AND {} IS NULL", quote::identifier(mark));
+    }
+    let has_rows = has_rows_where(session, table.target_name(), &rows).await?;
+    if has_rows {
+        table.set_contract(target, existing);
+    }
+    Ok(has_rows)
+}
+
+/// Like `take_on`, for a table that the job creates or empties.
+pub(crate) fn take_on_empty(table: &mut TableSchema, target: TargetRole, existing: &RowHistory) {
+    table.set_contract(target, RowHistory::default());
+    doubt_hidden_filter(table, existing);
+}
+
+/// If the target cannot evaluate a table's `where`, any row may be outside it.
+fn doubt_hidden_filter(table: &mut TableSchema, existing: &RowHistory) {
+    let is_hidden = table.map.as_ref().is_some_and(|map| map.filter.is_some()) && table.contract().boundary().is_none();
+    if is_hidden && existing.provenance != RowProvenance::Own {
+        table.amend_contract(|history| history.provenance = history.provenance.max(RowProvenance::Unconfirmed));
+    }
+}
+
+/// Amends the contract of `table` if its rule has another boundary than that of `known`. See `take_on` for `existing`.
+pub(crate) async fn move_boundary(
+    session: &mut Session,
+    known: &TableSchema,
+    table: &mut TableSchema,
+    existing: &RowHistory,
+) -> Result<(), Error> {
+    let former = known.contract().boundary().map(str::to_owned);
+    if former.as_deref() == table.contract().boundary() {
+        return Ok(());
+    }
+    let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
+    let old = owned_rows(known, &current, [].iter()).unwrap_or_else(|| "FALSE".into());
+    let new = owned_rows(table, &current, [].iter()).unwrap_or_else(|| "TRUE".into());
+    let gains_rows = has_rows_where(session, table.target_name(), &format!("{new} AND {old} IS NOT TRUE")).await?;
+    table.amend_contract(|history| {
+        history.former_conditions.push(former);
+        if gains_rows {
+            history.provenance = history.provenance.max(existing.provenance);
+        }
+    });
+    doubt_hidden_filter(table, existing);
+    Ok(())
+}
+
+/// Whether the rows of a table's writers cannot be told apart.
+fn are_mixed(table: &TableSchema, others: &[SharedTableWriter]) -> bool {
+    let mut writers = others.iter().map(|other| &other.table).chain([table]);
+    !others.is_empty() && writers.any(|writer| declares_merge(writer) || writer.contract().boundary().is_none())
+}
+
+/// Like `refresh`, for a table that begins to write among `others`. Their jobs get a record that outlasts this one.
+pub(crate) async fn join(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    table: &mut TableSchema,
+    others: &[SharedTableWriter],
+) -> Result<(), Error> {
+    let unaware = others.iter().filter(|other| !declares_merge(&other.table));
+    let jobs: Vec<_> = unaware
+        .map(|other| (other.job.as_ref().unwrap_or(job), other.table.target_name()))
+        .dedup()
+        .collect();
+    if !jobs.is_empty() && are_mixed(table, others) {
+        shared_store::record(session, meta, &jobs).await?;
+        session.execute("COMMIT").await?;
+    }
+    refresh(session, meta, job, table, others).await
+}
+
+/// Amends a contract if another writer has mixed its rows with the job's since the contract was recorded.
+pub(crate) async fn refresh(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    table: &mut TableSchema,
+    others: &[SharedTableWriter],
+) -> Result<(), Error> {
+    if are_mixed(table, others) || shared_store::read(session, meta, job).await?.contains(table.target_name()) {
+        table.amend_contract(|history| history.provenance = RowProvenance::Mixed);
+    }
+    Ok(())
+}
+
+/// Returns `table`, one of the job's `tables`, with its current contract, and the other writers of its target table.
+pub(crate) async fn current(
+    owner: &mut Owner,
+    tables: &[TableSchema],
+    table: &TableSchema,
+) -> Result<(TableSchema, Vec<SharedTableWriter>), Error> {
+    let meta = owner.meta().clone();
+    let job = owner.job().clone();
+    let role = owner.target_role();
+    let mut session = owner.control().await?;
+    let others = shared::others(&mut session, &meta, &job, tables, table).await?;
+    let history = table.contract().history().clone();
+    let mut table = table.clone();
+    table.set_contract(role, history);
+    refresh(&mut session, &meta, &job, &mut table, &others).await?;
+    Ok((table, others))
+}
+
+/// Brings the contracts of all of a job's tables up to date, for a reader that does not hold the fence.
+///
+/// # Errors
+/// The target cannot be queried.
+pub async fn refresh_contracts(
+    connector: &Connector,
+    spec: &JobSpec,
+    job: &JobId,
+    tables: &mut [TableSchema],
+) -> Result<(), Error> {
+    let mut session = Session::connect(&connector.database(spec.sink.endpoint())).await?;
+    let meta = Meta::new(spec.sink.meta_schema());
+    if inspect::table_exists(&mut session, &TableName::new(meta.schema(), "table_definition")).await? {
+        let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
+        let mut candidates = shared::possibly_shared(&mut session, &meta, job, &names).await?;
+        let mut mixed = shared_store::read(&mut session, &meta, job).await?;
+        for table in &*tables {
+            if candidates.remove(table.target_name())
+                && are_mixed(table, &shared::others(&mut session, &meta, job, tables, table).await?)
+            {
+                mixed.insert(table.target_name().clone());
+            }
+        }
+        for table in tables.iter_mut().filter(|table| mixed.contains(table.target_name())) {
+            table.amend_contract(|history| history.provenance = RowProvenance::Mixed);
+        }
+    }
+    session.close().await;
+    Ok(())
+}
+
+/// Returns a table's row in the decision table without reading the table. It serves for events that cannot harm a foreign row.
+pub(crate) fn recorded_tenancy(table: &TableSchema, others: &[SharedTableWriter]) -> Tenancy {
+    let contract = table.contract();
+    let occupancy = match (contract.history().provenance, contract.target()) {
+        _ if !others.is_empty() => Occupancy::Shards,
+        (RowProvenance::Mixed, TargetRole::Replica) => Occupancy::ForeignRows,
+        _ => Occupancy::Exclusive,
+    };
+    Tenancy::new(table, occupancy)
+}
+
+/// Like `recorded_tenancy`, but searches the table for a row outside the boundaries of its writers, which may take long. The rows of
+/// a two-way target's own site are not foreign, because they must follow the same schema changes.
+pub(crate) async fn tenancy(session: &mut Session, table: &TableSchema, others: &[SharedTableWriter]) -> Result<Tenancy, Error> {
+    let recorded = recorded_tenancy(table, others);
+    if table.contract().boundary().is_none() || table.contract().target() == TargetRole::Active || table.state.is_staged {
+        return Ok(recorded);
+    }
+    let Some(current) = inspect::definition(session, table.target_name()).await? else {
+        return Ok(recorded);
+    };
+    let writers = others.iter().map(|other| &other.table).chain([table]);
+    let written = writers
+        .map(|writer| owned_rows(writer, &current, [].iter()).unwrap_or_else(|| "FALSE".into()))
+        .join(" OR ");
+    let has_foreign_rows = has_rows_where(session, table.target_name(), &format!("({written}) IS NOT TRUE")).await?;
+    Ok(if has_foreign_rows {
+        Tenancy::new(table, Occupancy::ForeignRows)
+    } else {
+        recorded
+    })
+}
+
+pub(crate) fn other_shards(others: &[SharedTableWriter], server: ServerVersion) -> Vec<OtherShard> {
+    let shard = |other: &SharedTableWriter| OtherShard {
+        who: other.who.clone(),
+        definition: create::translated(&other.table.live_target_definition(), server),
+        retired_columns: other.table.contract().history().retired_columns.clone(),
+    };
+    others.iter().map(shard).collect()
+}
+
+/// Fails if the live table has received a row outside the job's boundary while its staging table was filled.
+pub(crate) async fn require_replaceable(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    let name = table.target_name();
+    let Some(replaced) = &table.state.replaced_rows else {
+        return Ok(());
+    };
+    let Some(live) = inspect::definition(session, name).await? else {
+        return Ok(());
+    };
+    let replaced = RowFilter::new(replaced, &TableSchema::defined(name.clone(), live))
+        .map_or_else(|_| "FALSE".into(), |filter| filter.sql());
+    if !has_rows_where(session, name, &format!("({replaced}) IS NOT TRUE")).await? {
+        return Ok(());
+    }
+    Err(Error::unsuitable(
+        format!("table {name} on the target"),
+        "rows outside the job's `where`",
+        "only the job's rows, because a new copy is about to replace the table",
+        rename_to_backup(name),
+    ))
+}
+
+/// Describes a target table for a message, as in "shop.t (archive) also has rows from table shop.u of this job".
+pub(crate) fn describe(table: &TableSchema, others: &[SharedTableWriter]) -> String {
+    let rows = others.first().map_or_else(
+        || "may have rows that the source cannot restore".into(),
+        |other| format!("also has rows from {}", other.who),
+    );
+    format!("{} ({}) {rows}", table.target_name(), table.contract().kind())
+}
+
+/// Returns the fix for a change that the table's other rows cannot follow.
+pub(crate) fn set_aside(table: &TableSchema, others: &[SharedTableWriter]) -> Action {
+    let mut fix = rename_to_backup(table.target_name());
+    if table.contract().target() == TargetRole::Active {
+        fix = Action::sql("SET sql_log_bin = 0").then(fix);
+    }
+    if !others.is_empty() {
+        fix = Action::manual("make the same change on every shard").then(fix);
+    }
+    fix.then(Remedy::Resync)
+}
+
+/// `current` is the real definition of the target table.
+pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefinition, conflict: &ColumnConflict) -> Error {
+    let name = table.target_name();
+    let [found, wanted] =
+        [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
+    let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
+    Error::unsuitable(
+        format!("table {name} on the target"),
+        Redactable::sensitive(format!(
+            "column {found} holds values of {holder}, but table {} needs {wanted}",
+            table.name
+        )),
+        "a column that can store the values of all writers",
+        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
+            .note("This converts the values of all rows. Make the same change on any other shard."),
+    )
+}
+
+/// Returns the error for a surplus row in a table whose provenance is unconfirmed.
+pub(crate) fn unconfirmed_rows_error(table: &TableName) -> Error {
+    let diagnostic = Diagnostic::new(
+        ErrorCode::Unsuitable,
+        format!("table {table} on the target"),
+        "rows that the source lacks, and that the job may not have written",
+        "only the job's rows, because the table must be resynchronized",
+        Action::from(Remedy::ResyncTable).note("Only merge = true in the table's rule keeps these rows."),
+    );
+    Error::refused(diagnostic.with_table(table))
+}

@@ -1,0 +1,13 @@
+//! What a table's [`Contract`](peer_schema::table::Contract) permits (docs/algorithms/contracts.md).
+//!
+//! Everything that deletes rows, drops columns or replaces a table asks [`Tenancy::decide`].
+
+mod decision;
+mod definition;
+#[cfg(test)]
+mod definition_tests;
+mod rows;
+
+pub use decision::{Occupancy, Reaction, TableEvent, Tenancy};
+pub use definition::{ColumnConflict, ExpectedTable, OtherShard, Reconciliation};
+pub use rows::{ForeignParts, key_event, owned_rows, repeats_cascades, skipped_writes, surplus_reaction};

@@ -1,0 +1,126 @@
+//! The rows, columns and indexes of a target table that a job owns.
+
+use peer_schema::definition::{ChangeIntent, TableDefinition};
+use peer_schema::filter::RowFilter;
+use peer_schema::sql::name::{has_name, is_same_name};
+use peer_schema::table::compatibility::can_store;
+use peer_schema::table::{ColumnRole, RowKind, RowProvenance, TableKind, TableSchema, TargetRole};
+
+use crate::contract::decision::{Reaction, TableEvent, Tenancy};
+
+/// Returns the SQL condition for the rows that the job may have written to `current`, the real table; `None` if that table lacks
+/// a column of the boundary. The rows of an earlier rule are left to any of `shards` that has taken them over.
+pub fn owned_rows<'a>(
+    table: &TableSchema,
+    current: &TableDefinition,
+    shards: impl Iterator<Item = &'a TableSchema>,
+) -> Option<String> {
+    let sql = |table: &TableSchema, boundary: Option<&str>| {
+        let Some(boundary) = boundary else {
+            return Some("TRUE".to_owned());
+        };
+        let filter = RowFilter::new(boundary, &table.live_target_definition()).ok()?;
+        let has_columns = filter.columns_at().all(|at| current.column(&filter.name_of(at)).is_some());
+        has_columns.then(|| format!("({})", filter.sql()))
+    };
+    let contract = table.contract();
+    let own = sql(table, contract.boundary())?;
+    let former = contract.history().former_conditions.iter();
+    let former: Vec<String> = former.filter_map(|condition| sql(table, condition.as_deref())).collect();
+    if former.is_empty() {
+        return Some(own);
+    }
+    let outside = |shard: &TableSchema| sql(shard, shard.contract().boundary()).map(|taken| format!(" AND {taken} IS NOT TRUE"));
+    let unclaimed: String = shards.filter_map(outside).collect();
+    Some(format!("({own} OR ({}){unclaimed})", former.join(" OR ")))
+}
+
+/// Returns what a resynchronization does with a row within the boundary that the source lacks.
+pub fn surplus_reaction(table: &TableSchema) -> Reaction {
+    let contract = table.contract();
+    match (
+        Tenancy::exclusive(contract.kind()).decide(TableEvent::SurplusRow),
+        contract.history().provenance,
+    ) {
+        (Reaction::Apply | Reaction::Mark, RowProvenance::Unconfirmed) => Reaction::Stop,
+        (reaction, _) => reaction,
+    }
+}
+
+/// Whether the table's rule lets the target repeat a cascade. The target cannot give the affected rows a commit time.
+pub fn repeats_cascades(table: &TableSchema) -> bool {
+    Tenancy::exclusive(TableKind::from_rule(table, TargetRole::Replica)).decide(TableEvent::Cascade) == Reaction::Apply
+        && table
+            .transforms()
+            .added_columns()
+            .all(|(_, role, _)| role != ColumnRole::CommitTime)
+}
+
+/// Returns the first kind of change that the job skips, and that a resynchronization would apply after all.
+pub fn skipped_writes(table: &TableSchema) -> Option<RowKind> {
+    table.map.as_ref()?.skip.iter().copied().find(|kind| *kind != RowKind::Delete)
+}
+
+/// Returns the event if a change affects what identifies the job's rows. The tables are results of
+/// `TableSchema::live_target_definition`, and `intent` has the columns that the target renames.
+pub fn key_event(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_safe: bool) -> Option<TableEvent> {
+    let old_key = before.key_names();
+    let has_same_key = old_key
+        .iter()
+        .map(|name| intent.new_column_name(name).to_lowercase())
+        .eq(after.key_names());
+    if is_safe {
+        return (!has_same_key).then_some(TableEvent::RedefineKey);
+    }
+    let is_numbered =
+        |table: &TableSchema, name: &str| table.definition.column(name).is_some_and(|column| column.is_auto_increment);
+    let keeps_values = |at: usize| {
+        let old = &before.columns[at];
+        let new = after
+            .columns
+            .iter()
+            .find(|new| is_same_name(&new.name, intent.new_column_name(&old.name)));
+        new.is_some_and(|new| {
+            can_store(&new.kind, &old.kind)
+                && new.collation == old.collation
+                && !has_name(&intent.dropped_columns, &old.name)
+                && (is_numbered(before, &old.name) || !is_numbered(after, &new.name))
+        })
+    };
+    let boundary = before
+        .contract()
+        .boundary()
+        .and_then(|boundary| RowFilter::new(boundary, before).ok());
+    let key = before.key.iter().flat_map(|key| key.columns.iter().copied());
+    let mut identifying = key.chain(boundary.iter().flat_map(RowFilter::columns_at));
+    (!has_same_key || !identifying.all(keeps_values)).then_some(TableEvent::RewriteKey)
+}
+
+/// The names of what only the target has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ForeignParts {
+    pub columns: Vec<String>,
+    pub indexes: Vec<String>,
+}
+
+impl ForeignParts {
+    /// `current` is the target table's real definition. `given` holds the definitions that the job has given it, or is about to.
+    pub fn new(table: &TableSchema, current: &TableDefinition, given: &[&TableDefinition]) -> Self {
+        let contract = table.contract();
+        let is_foreign = |name: &String| {
+            !has_name(&contract.history().retired_columns, name) && given.iter().all(|given| given.column(name).is_none())
+        };
+        let indexes = current.indexes.iter().map(|index| index.name.clone());
+        Self {
+            columns: current
+                .columns
+                .iter()
+                .map(|column| column.name.clone())
+                .filter(is_foreign)
+                .collect(),
+            indexes: indexes
+                .filter(|name| given.iter().all(|given| given.index(name).is_none()))
+                .collect(),
+        }
+    }
+}
