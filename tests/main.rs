@@ -9,6 +9,7 @@ mod cli;
 mod cluster;
 mod combinations;
 mod conflicts;
+mod contracts;
 mod copy;
 mod cutover;
 mod ddl;

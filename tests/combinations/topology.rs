@@ -187,7 +187,7 @@ impl Topology {
 
     /// Whether the target keeps deleted rows, and so does not narrow its columns.
     pub fn keeps_history(&self, table: Table) -> bool {
-        self.skips_deletes() || self.marks_deletes(table)
+        self.kind == Kind::Archive || self.marks_deletes(table)
     }
 
     /// Whether a delete sets `deleted_at`. The key of `Names` changes, which such a table cannot follow.

@@ -39,7 +39,9 @@ fn await_union(cluster: &TestCluster, columns: &str, shards: &[&str]) {
     until("the merged table follows its shards", Duration::from_secs(60), || {
         // A job that waits for the other job's schema change makes no progress, and reports that as `stalled`.
         let status = cluster.status();
-        let is_running = status["state"] == "streaming" || status["state"] == "stalled";
+        let is_running = ["streaming", "stalled", "copying"]
+            .iter()
+            .any(|state| status["state"] == *state);
         assert!(
             is_running && status["errors"][0].is_null() && status["sink"]["epoch"] == 1,
             "{status:#}"
@@ -107,29 +109,22 @@ fn wait_for_the_schema_change_of_another_job_is_bounded_and_reported() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
-    for (word, second) in [
-        ("shardtype", "ALTER TABLE {}.s2 ADD c DATE"),
-        ("sharddefault", "ALTER TABLE {}.s2 ADD c INT DEFAULT 2"),
-        (
-            "shardagain",
-            "ALTER TABLE {}.s2 ADD c INT; ALTER TABLE {}.s2 DROP c; ALTER TABLE {}.s2 ADD c INT",
-        ),
-    ] {
-        let cluster = merged(word, &["/s[0-9]/"]);
-        cluster.on_source(&[
-            "ALTER TABLE {}.s1 ADD c INT",
-            second,
-            "INSERT INTO {}.s2 (id, v) VALUES (4, 'c')",
-        ]);
-        let status = cluster.await_state("paused").to_string();
-        assert!(
-            status.contains(&cluster.expand("table {}.s2 ")) && status.contains(&cluster.expand("table {}.s1 of this job")),
-            "{status}"
-        );
-        cluster.job_command("resume");
-        cluster.await_rows(servers().target, "1a,2b,4c");
-    }
+fn p9_incompatible_types_stop_the_job_and_name_both_shards() {
+    let cluster = merged("shardtype", &["/s[0-9]/"]);
+    cluster.on_source(&["ALTER TABLE {}.s1 ADD c INT", "ALTER TABLE {}.s2 ADD c DATE"]);
+    let status = cluster.await_failure("PEER1315").to_string();
+    assert!(
+        status.contains(&cluster.expand("table {}.s2 ")) && status.contains(&cluster.expand("table {}.s1 of this job")),
+        "{status}"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_shard_that_drops_and_adds_a_column_loses_its_old_values() {
+    let cluster = merged("shardagain", &["/s[0-9]/"]);
+    cluster.on_source(&["ALTER TABLE {}.s2 DROP v", "ALTER TABLE {}.s2 ADD v TEXT"]);
+    await_union(&cluster, "id, v", &SHARDS);
 }
 
 #[test]

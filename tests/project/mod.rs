@@ -2,7 +2,7 @@
 
 mod error_pages;
 mod nextest_config;
-mod reference;
+pub mod reference;
 mod stopping_codes;
 mod test_servers;
 mod tidy;

@@ -215,7 +215,7 @@ fn files_below(folder: &Path, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-fn assert_up_to_date(page: &str, expected: &str) {
+pub fn assert_up_to_date(page: &str, expected: &str) {
     let path = in_repository(page);
     if std::env::var("REFERENCE").as_deref() == Ok("write") {
         fs::write(&path, expected).unwrap();

@@ -67,8 +67,7 @@ fn shard_deletes_only_rows_in_its_own_range() {
     resync(&cluster, &cluster.job.name, &[]);
     cluster.await_rows(servers().target, "1a,11x,12x");
     cluster.on_source(&["TRUNCATE {}.low"]);
-    cluster.await_state("failed");
-    resync(&cluster, &cluster.job.name, &[]);
+
     cluster.await_rows(servers().target, "11x,12x");
 }
 

@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use itertools::Itertools;
-use serde_json::Value;
 
-use super::{
-    assert_equal, await_same, await_settled, await_target, cluster_with, follow_advice, target_rows, update_rules, verify,
-};
+use super::{assert_equal, await_same, await_settled, await_target, cluster_with, target_rows, update_rules, verify};
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, start};
@@ -145,8 +142,7 @@ fn shard_is_truncated_dropped_renamed_and_added_again_by_itself() {
     assert_eq!(kept, ["1002 7", "1003 7"]);
 
     cluster.on_source(&["DROP TABLE {}.o_1, {}.o_5", "ALTER TABLE {}.o_0 DROP u, ADD u TINYINT"]);
-    cluster.await_state("paused");
-    cluster.job_command("resume");
+
     await_same(
         &cluster,
         "SELECT id, u FROM {}.o_0",
@@ -185,7 +181,6 @@ fn p14_column_is_renamed_on_one_shard_at_a_time_while_the_others_are_written() {
         "UPDATE {}.o_1 SET w = 12 WHERE id = 2",
         "UPDATE {}.o_2 SET v = 21 WHERE id = 1",
     ]);
-    assert!(follow_advice(&cluster).contains("1054"));
     assert_equal(&cluster);
 
     cluster.on_source(&[
@@ -196,7 +191,7 @@ fn p14_column_is_renamed_on_one_shard_at_a_time_while_the_others_are_written() {
     await_shards(&cluster, &[0, 1, 2], "id, u, w");
     assert_equal(&cluster);
 
-    // The old column is still on the target, with its values.
+    // The old values do not return with the name.
     cluster.on_source(&["ALTER TABLE {}.o_2 ADD v INT"]);
     await_same(
         &cluster,
@@ -218,8 +213,8 @@ fn p15_shard_keeps_its_values_in_a_column_that_another_shard_has_renamed() {
         "ALTER TABLE {}.o_0 DROP w",
         "ALTER TABLE {}.o_0 ADD v INT",
     ]);
-    assert!(cluster.await_state("paused").to_string().contains("defines the renamed"));
-    assert_eq!(target_rows(&cluster, "SELECT w FROM {}.o WHERE shard = 'o_1'"), ["7"]);
+    await_shards(&cluster, &[0, 1], "id, v");
+    assert_equal(&cluster);
 }
 
 #[test]
@@ -235,14 +230,13 @@ fn p14_shard_is_resynchronized_if_it_does_not_follow_a_rename() {
     ]);
     await_target(&cluster, "SELECT z FROM {}.o WHERE shard = 'o_1'", &["1", "2"]);
     cluster.on_source(&["ALTER TABLE {}.o_2 DROP v, ADD w INT NOT NULL DEFAULT 0"]);
-    cluster.await_state("paused");
-    cluster.job_command("resume");
+
     await_target(&cluster, "SELECT w FROM {}.o WHERE shard = 'o_2'", &["0", "0"]);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn resync_recovers_from_a_column_name_that_is_reused_during_a_rename() {
+fn column_name_may_be_reused_during_a_rename() {
     let cluster = cluster_with("reused", &[], &format!("{MERGED}{ORIGIN}"));
     create_shards(&cluster, 2, 2);
     cluster.on_source(&["UPDATE {}.o_0 SET v = id", "UPDATE {}.o_1 SET v = -id"]);
@@ -253,18 +247,6 @@ fn resync_recovers_from_a_column_name_that_is_reused_during_a_rename() {
             &format!("ALTER TABLE {{}}.o_{shard} ADD v INT DEFAULT 5"),
         ]);
     }
-    // The second shard may pause the job before or after the first one's resynchronization fails.
-    let resume_until = |what: &str, is_reached: &dyn Fn(&Value) -> bool| {
-        cluster.await_status(what, |status| {
-            if status["state"] == "paused" {
-                cluster.job_command("resume");
-            }
-            is_reached(status)
-        })
-    };
-    resume_until("the job fails", &|status| status["state"] == "failed");
-    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
-    resume_until("the job is up to date", &|status| status["caught_up"] == true);
     await_shards(&cluster, &[0, 1], "id, w, v");
 }
 
@@ -288,7 +270,7 @@ fn rolling_change_continues_after_a_resync_has_added_the_column() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn shard_is_resynchronized_after_its_contradiction_is_accepted() {
+fn shard_that_adds_a_column_with_another_default_is_resynchronized() {
     let cluster = cluster_with("accepted", &[], &format!("{MERGED}{ORIGIN}"));
     create_shards(&cluster, 2, 3);
     cluster.start_job();
@@ -296,8 +278,7 @@ fn shard_is_resynchronized_after_its_contradiction_is_accepted() {
         "ALTER TABLE {}.o_0 ADD c INT DEFAULT 1",
         "ALTER TABLE {}.o_1 ADD c INT DEFAULT 2",
     ]);
-    cluster.await_state("paused");
-    cluster.job_command("resume");
+
     await_shards(&cluster, &[0, 1], "id, c");
 }
 

@@ -20,6 +20,7 @@ use crate::client::error::ClientError;
 use crate::connection::{KafkaConnector, producer_settings};
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
+use crate::format::error::FormatError;
 use crate::meta_topic;
 use crate::state::fence::FenceRefusal;
 use crate::topics::{self, RequiredTopic};
@@ -81,11 +82,20 @@ impl ClusterCheck<'_> {
     /// Returns the encoder of the job's tables; `None` if they are not known, or the format refuses them.
     fn check_format(&mut self) -> Option<Encoder> {
         let source = self.question.source.as_ref()?;
-        self.findings.extend(overlap::findings(
-            &source.job_tables(&self.question.spec),
-            &self.question.writers,
-            &self.question.visible,
-        ));
+        let tables = source.job_tables(&self.question.spec);
+        for shard in tables
+            .iter()
+            .filter(|table| (table.is_merged || table.rows.has_origin()) && table.key.as_ref().is_some_and(Vec::is_empty))
+        {
+            self.findings.push(
+                FormatError::KeylessShard {
+                    table: shard.target.clone(),
+                }
+                .diagnostic(self.sink),
+            );
+        }
+        self.findings
+            .extend(overlap::findings(&tables, &self.question.writers, &self.question.visible));
         let encoder = Encoder::new(
             &self.sink.records,
             &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),

@@ -41,6 +41,16 @@ impl<'a> Publisher<'a> {
         tables: &[TableSchema],
         written: &BTreeMap<String, u32>,
     ) -> Result<Self, KafkaError> {
+        if let Some(shard) = tables
+            .iter()
+            .find(|table| table.key.is_none() && table.map.as_ref().is_some_and(|map| map.merge))
+        {
+            return Err(FormatError::KeylessShard {
+                table: shard.target_name().clone(),
+            }
+            .diagnostic(sink)
+            .into());
+        }
         let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
         let mut encoder = Encoder::new(&sink.records, &tables).map_err(|error| error.diagnostic(sink))?;
         let Some(client) = client else {

@@ -186,7 +186,8 @@ fn damage_target_rows(scenario: &mut Scenario<'_>) -> Outcome {
             0 => format!("DELETE FROM {name} WHERE id = {id} LIMIT 1"),
             // The row is now both missing and extra, and holds on to its unique values.
             1 if db.topology.owns_all_rows() => format!("UPDATE {name} SET id = id + 50000 WHERE id = {id}"),
-            _ => format!("UPDATE {name} SET v = v + 1000000 WHERE id = {id}"),
+            // A multiple of every filter's modulus. A row outside the filter would be a foreign row.
+            _ => format!("UPDATE {name} SET v = v + 1441440 WHERE id = {id}"),
         });
     }
     statements.insert(0, "SET foreign_key_checks = 0".into());

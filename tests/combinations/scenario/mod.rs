@@ -142,9 +142,7 @@ impl<'a> Scenario<'a> {
     fn await_job(&mut self, job: Job) -> Outcome {
         match self.drive_to_mark(job) {
             // After lost progress, a job cannot tell why an archive's column has another type, and leaves the conversion to a person.
-            Err(Failure::DeadEnd(error))
-                if self.has_lost_progress && error.contains("remove these differences with ALTER TABLE") =>
-            {
+            Err(Failure::DeadEnd(error)) if self.has_lost_progress && error.contains("MODIFY `at`") => {
                 self.operator.stops.push("a manual ALTER TABLE".into());
                 schema_changes::convert_on_target(&mut self.db, job);
                 commands::resync(self, job, None)?;

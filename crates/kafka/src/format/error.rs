@@ -48,7 +48,7 @@ pub enum FormatError {
     #[error("a row image of table {table} lacks columns or contains a partial JSON update, but a record needs the whole row")]
     PartialImage { table: TableName },
     /// The records of one shard could be revoked only by a truncate record, which would affect all shards.
-    #[error("table {table} has an origin column, but no key")]
+    #[error("table {table} is shared by shards, but has no key")]
     KeylessShard { table: TableName },
     /// A record exceeds its topic's size limit, even after the `oversized` policy was applied.
     #[error("a record of {bytes} bytes exceeds the limit of {bytes_max} bytes for topic `{topic}`")]

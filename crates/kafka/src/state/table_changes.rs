@@ -3,7 +3,7 @@
 //! Used by `applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
 //! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
 
-use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
+use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy, changed_filter};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change::mismatch_reason;
@@ -82,6 +82,7 @@ fn has_unpredictable_rows(step: &DdlStep, ddl: &Ddl, outcome: &DdlOutcome, old: 
     };
     matches!(step, DdlStep::Swap { ghost, .. } if is_mismatched(ghost))
         || changed_mask(old, new, &ddl.intent).is_some()
+        || changed_filter(old, new, &ddl.intent).is_some()
         || row_risk(change, circumstances).is_some()
 }
 

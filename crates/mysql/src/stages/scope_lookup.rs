@@ -288,10 +288,13 @@ impl ScopeLookup {
             let end = positions::binlog_end(session).await?;
             logged_ddl::between(session, position, &end).await
         });
-        let is_explained = reading
-            .await?
-            .as_ref()
-            .is_none_or(|statements| statements.iter().any(|statement| statement.may_change(&names)));
+        let is_explained = reading.await?.as_ref().zip(present).is_none_or(|(statements, present)| {
+            let relevant: Vec<_> = statements.iter().filter(|statement| statement.may_change(&names)).collect();
+            let columns = known.columns.iter().chain(&present.columns).map(|column| &column.name);
+            let mut unmatched =
+                columns.filter(|name| known.definition.column(name).is_none() || present.definition.column(name).is_none());
+            !relevant.is_empty() && unmatched.all(|name| relevant.iter().any(|statement| statement.may_affect_column(name)))
+        });
         Ok(is_explained.then_some(known))
     }
 

@@ -7,8 +7,8 @@ use peer_schema::definition::{
     ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableDefinition,
 };
 use peer_schema::sql::name::{has_name, is_same_name};
-use peer_schema::table::Column;
 use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns};
+use peer_schema::table::{Column, TableKind};
 
 use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
 
@@ -17,6 +17,7 @@ use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
 pub struct OtherShard {
     /// A description for messages.
     pub who: String,
+    pub kind: TableKind,
     pub definition: TableDefinition,
     pub retired_columns: Vec<String>,
 }
@@ -95,8 +96,10 @@ impl<'a> Reconciliation<'a> {
         Ok(table)
     }
 
+    /// Whether the contracts of all writers permit a change.
     fn applies(&self, event: TableEvent) -> bool {
-        self.tenancy.decide(event) == Reaction::Apply
+        let mut kinds = self.shards.iter().map(|shard| shard.kind).chain([self.tenancy.kind]);
+        kinds.all(|kind| Tenancy { kind, ..self.tenancy }.decide(event) == Reaction::Apply)
     }
 
     fn is_dropped(&self, name: &str) -> bool {
@@ -236,7 +239,7 @@ impl<'a> Reconciliation<'a> {
 
     /// Returns a column that the inserts of other writers can omit.
     fn new_column(&self, wanted: &ColumnDefinition) -> ColumnDefinition {
-        if self.tenancy.occupancy == Occupancy::Exclusive || self.is_in_key(&wanted.name) {
+        if self.tenancy.occupancy == Occupancy::Exclusive || self.is_in_key(&wanted.name) || wanted.generated.is_some() {
             return wanted.clone();
         }
         let mut column = wanted.clone();

@@ -10,4 +10,6 @@ mod rows;
 
 pub use decision::{Occupancy, Reaction, TableEvent, Tenancy};
 pub use definition::{ColumnConflict, ExpectedTable, OtherShard, Reconciliation};
-pub use rows::{ForeignParts, key_event, owned_rows, repeats_cascades, skipped_writes, surplus_reaction};
+pub use rows::{
+    ForeignParts, changed_filter, has_key_of, key_event, owned_rows, repeats_cascades, skipped_writes, surplus_reaction,
+};

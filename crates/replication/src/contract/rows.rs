@@ -1,10 +1,10 @@
 //! The rows, columns and indexes of a target table that a job owns.
 
-use peer_schema::definition::{ChangeIntent, TableDefinition};
+use peer_schema::definition::{ChangeIntent, Index, TableDefinition};
 use peer_schema::filter::RowFilter;
-use peer_schema::sql::name::{has_name, is_same_name};
+use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{ColumnRole, RowKind, RowProvenance, TableKind, TableSchema, TargetRole};
+use peer_schema::table::{Column, ColumnRole, RowKind, RowProvenance, TableKind, TableSchema, TargetRole};
 
 use crate::contract::decision::{Reaction, TableEvent, Tenancy};
 
@@ -72,28 +72,56 @@ pub fn key_event(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
     if is_safe {
         return (!has_same_key).then_some(TableEvent::RedefineKey);
     }
-    let is_numbered =
-        |table: &TableSchema, name: &str| table.definition.column(name).is_some_and(|column| column.is_auto_increment);
-    let keeps_values = |at: usize| {
-        let old = &before.columns[at];
-        let new = after
-            .columns
-            .iter()
-            .find(|new| is_same_name(&new.name, intent.new_column_name(&old.name)));
-        new.is_some_and(|new| {
-            can_store(&new.kind, &old.kind)
-                && new.collation == old.collation
-                && !has_name(&intent.dropped_columns, &old.name)
-                && (is_numbered(before, &old.name) || !is_numbered(after, &new.name))
-        })
-    };
     let boundary = before
         .contract()
         .boundary()
         .and_then(|boundary| RowFilter::new(boundary, before).ok());
     let key = before.key.iter().flat_map(|key| key.columns.iter().copied());
     let mut identifying = key.chain(boundary.iter().flat_map(RowFilter::columns_at));
-    (!has_same_key || !identifying.all(keeps_values)).then_some(TableEvent::RewriteKey)
+    (!has_same_key || !identifying.all(|at| keeps_values(before, at, after, intent))).then_some(TableEvent::RewriteKey)
+}
+
+/// Returns why a source table's `where` may select other rows after a change; `None` if it selects the same.
+pub fn changed_filter(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> Option<String> {
+    let filter = RowFilter::new(before.map.as_ref()?.filter.as_ref()?, before).ok()?;
+    let is_changed = |at: &usize| {
+        let old = &before.columns[*at];
+        let is_required = after
+            .definition
+            .column(&old.name)
+            .is_none_or(|new| old.is_nullable && !new.is_nullable);
+        is_required || !intent.supplies(&old.name, &old.name) || !keeps_values(before, *at, after, intent)
+    };
+    let changed = filter.columns_at().find(is_changed)?;
+    Some(format!(
+        "column `{}`, which `where` uses, has changed",
+        before.columns[changed].name
+    ))
+}
+
+/// Whether the column with the ordinal `at` in `before` still has the same values, which compare in the same way.
+fn keeps_values(before: &TableSchema, at: usize, after: &TableSchema, intent: &ChangeIntent) -> bool {
+    let is_numbered =
+        |table: &TableSchema, name: &str| table.definition.column(name).is_some_and(|column| column.is_auto_increment);
+    let old = &before.columns[at];
+    after
+        .columns
+        .iter()
+        .find(|new| intent.supplies(&old.name, &new.name))
+        .is_some_and(|new| {
+            can_store(&new.kind, &old.kind)
+                && new.collation == old.collation
+                && (is_numbered(before, &old.name) || !is_numbered(after, &new.name))
+        })
+}
+
+/// Whether the real table `current` has the key of `wanted`, with the same columns and types.
+pub fn has_key_of(current: &TableDefinition, wanted: &TableDefinition) -> bool {
+    let key = |table: &TableDefinition| -> Vec<Column> {
+        let names = table.row_key().into_iter().flat_map(Index::columns);
+        names.filter_map(|name| table.column(name)).map(Column::from).collect()
+    };
+    key(current) == key(wanted)
 }
 
 /// The names of what only the target has.

@@ -109,11 +109,6 @@ impl RowSubset {
         }
     }
 
-    /// Whether the filter limits one of these lowercase target columns to a range, as that of a shard does.
-    pub(crate) fn restricts(&self, key: &[String]) -> bool {
-        self.ranges().keys().any(|column| key.contains(column))
-    }
-
     /// Whether the filter is absent or consists only of integer bounds.
     fn is_integer_range(&self) -> bool {
         let parsed = self.filter.as_deref().map(parse);

@@ -154,7 +154,7 @@ async fn run_schema_change(
         outcome = pipeline.with_heartbeats(run.run()).await?;
     }
     if let Err(error) = outcome {
-        run.record_failure(&error, pipeline.target().committer()).await?;
+        run.record_failure(pipeline.target().committer()).await?;
         return Err(error.into());
     }
     Ok(run.commit(pipeline.target().committer()).await?)

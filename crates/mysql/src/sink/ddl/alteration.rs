@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
-    ForeignParts, Reaction, Reconciliation, TableEvent, Tenancy, key_event, skipped_writes, surplus_reaction,
+    ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, changed_filter, has_key_of, key_event,
+    skipped_writes, surplus_reaction,
 };
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
@@ -146,7 +147,7 @@ pub(super) async fn plan(
     if doubt.is_none() && matches!(step, DdlStep::Swap { .. }) {
         doubt = row_count_doubt(session, at, before, tenancy).await?;
     }
-    let doubt = doubt.or_else(|| {
+    let mut doubt = doubt.or_else(|| {
         before
             .state
             .is_staged
@@ -168,7 +169,10 @@ pub(super) async fn plan(
     );
     let on_key = key_event.map(|event| tenancy.decide(event));
     if on_key == Some(Reaction::Stop) {
-        return Err(at.stop(before, &others, contracts::set_aside(before, &others)));
+        if !has_key_of(&planned.current, &planned.after) || has_key_of(&planned.current, &planned.before) {
+            return Err(at.stop(before, &others, contracts::set_aside(before, &others)));
+        }
+        doubt = Some("an operator or another shard has given the table its new key".into());
     }
     let mut foreign = ForeignParts::new(before, &planned.current, &[&planned.before, &planned.after]);
     if before.state.is_staged {
@@ -374,7 +378,9 @@ fn doubt(at: &DdlContext, step: &DdlStep, before: &TableSchema, after: &TableSch
         after: &after.definition,
         intent: &at.ddl.intent,
     };
-    changed_mask(before, after, &at.ddl.intent).or_else(|| row_risk(change, circumstances))
+    changed_mask(before, after, &at.ddl.intent)
+        .or_else(|| changed_filter(before, after, &at.ddl.intent))
+        .or_else(|| row_risk(change, circumstances))
 }
 
 /// A tool can omit rows for reasons that the log does not show, so the row count of its table must equal that of the target table.
@@ -475,7 +481,9 @@ impl TargetChange {
         // The source's mode may truncate values, which must not happen to rows that only the target has.
         let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && tenancy.is_replica();
         let ghost = match step {
-            DdlStep::Swap { ghost, .. } if !tenancy.is_replica() => at.outcome.catalog().ghost(ghost),
+            DdlStep::Swap { ghost, .. } if !tenancy.is_replica() || surplus_reaction(before) == Reaction::Stop => {
+                at.outcome.catalog().ghost(ghost)
+            }
             _ => None,
         };
         let intent = ghost.map_or_else(|| at.ddl.intent.clone(), |ghost| online_change::logged_intent(ghost, before));
@@ -543,6 +551,11 @@ impl TargetChange {
             );
         }
         self.claimed_columns = expected.claimed_columns;
+        // No other job can have altered the table, and nobody has approved a resynchronization.
+        if is_interrupted && tenancy.occupancy == Occupancy::Exclusive && skipped_writes(table).is_some() {
+            self.stale_columns.clear();
+            self.claimed_columns.clear();
+        }
         self.before = expected.before;
         self.after = expected.after;
         self.intent = ChangeIntent {

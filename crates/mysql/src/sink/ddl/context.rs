@@ -1,7 +1,7 @@
 //! The job state shared by the steps of one schema change, and the translation of names between source and target.
 
 use itertools::Itertools;
-use peer_replication::contract::{Reaction, TableEvent};
+use peer_replication::contract::{Reaction, TableEvent, surplus_reaction};
 use peer_replication::ddl::{DdlOutcome, DdlPolicy};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
@@ -91,6 +91,9 @@ impl DdlContext {
     /// The job must stop.
     pub(super) async fn decide(&self, session: &mut Session, table: &TableSchema, event: TableEvent) -> Result<Reaction, Error> {
         let others = self.other_writers(session, &table.name, table.target_name()).await?;
+        if table.state.is_staged {
+            contracts::require_replaceable(session, table).await?;
+        }
         let reaction = contracts::tenancy(session, table, &others).await?.decide(event);
         if reaction != Reaction::Stop {
             return Ok(reaction);
@@ -99,7 +102,12 @@ impl DdlContext {
             (TargetRole::Active, TableEvent::Truncate | TableEvent::DropTable) => Remedy::Skip,
             _ => Remedy::Resync,
         };
-        Err(self.stop(table, &others, Action::from(fix)))
+        let note = if surplus_reaction(table) == Reaction::Skip {
+            "The source table's old rows stay until you delete them."
+        } else {
+            ""
+        };
+        Err(self.stop(table, &others, Action::from(fix).note(note)))
     }
 
     /// Returns the error for a statement that the table's contract does not permit.

@@ -315,7 +315,7 @@ impl DdlRun {
 
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
     /// that the job is waiting for an operator.
-    pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
+    pub(crate) async fn record_failure(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if self.has_objection {
             return self.record_pause(&[ApprovalReason::Plan], committer).await;
         }
@@ -397,7 +397,15 @@ async fn can_exchange(session: &mut Session, at: &DdlContext, names: [&TableName
             && table.map.as_ref().is_none_or(|map| map.columns.is_empty())
             && at.decide(session, table, TableEvent::ExchangePartition).await? == Reaction::Apply;
     }
-    Ok(is_possible)
+    // The server refuses the exchange if only one of the tables has a column or an index of its own.
+    let mut layouts = Vec::new();
+    for name in names {
+        let table = inspect::definition(session, at.known(name)?.target_name())
+            .await?
+            .unwrap_or_default();
+        layouts.push((table.columns.len(), table.indexes.len()));
+    }
+    Ok(is_possible && layouts[0] == layouts[1])
 }
 
 async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -> Result<Seq, Error> {

@@ -5,7 +5,8 @@
 
 use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
-    ExpectedTable, ForeignParts, Reaction, Reconciliation, TableEvent, Tenancy, key_event, owned_rows, surplus_reaction,
+    ExpectedTable, ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, has_key_of, key_event, owned_rows,
+    surplus_reaction,
 };
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
@@ -75,7 +76,15 @@ pub(crate) async fn prepare(
         table,
         contracts::tenancy(session, known.unwrap_or(table), others).await?.occupancy,
     );
-    let other_key = key_difference(&on_target, &current);
+    let is_rewritten = known
+        .is_some_and(|known| key_event(&known.live_target_definition(), &on_target, &ChangeIntent::default(), false).is_some());
+    let other_key = key_difference(&on_target, &current)
+        .or_else(|| (is_rewritten && !has_key_of(&current, &wanted)).then(|| "a key that the source has since changed".into()))
+        .or_else(|| {
+            // The default of the new column would put the other rows within the boundary.
+            let is_unbounded = tenancy.occupancy != Occupancy::Exclusive && owned_rows(table, &current, [].iter()).is_none();
+            is_unbounded.then(|| "no column by which to recognize the job's rows".into())
+        });
     let on_new_key = tenancy.decide(TableEvent::RewriteKey);
     if let (Some(difference), Reaction::Stop) = (&other_key, on_new_key) {
         let found = format!("{difference}, while {}", contracts::describe(table, others));
@@ -110,8 +119,6 @@ pub(crate) async fn prepare(
         && surplus_reaction(table) == Reaction::Apply
         && foreign.columns.is_empty()
         && protected.is_empty();
-    let is_rewritten = known
-        .is_some_and(|known| key_event(&known.live_target_definition(), &on_target, &ChangeIntent::default(), false).is_some());
     if may_replace && (is_rewritten || other_key.is_some() || !has_same_order(&on_target, &expected.after)) {
         return Ok(stage(known, table, server));
     }

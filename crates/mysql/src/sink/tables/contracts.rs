@@ -2,7 +2,7 @@
 //! (docs/algorithms/contracts.md).
 
 use itertools::Itertools;
-use peer_replication::contract::{ColumnConflict, Occupancy, OtherShard, Tenancy, owned_rows};
+use peer_replication::contract::{ColumnConflict, Occupancy, OtherShard, Reaction, TableEvent, Tenancy, owned_rows};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
@@ -36,15 +36,22 @@ pub(crate) async fn take_on(
     let Some(current) = inspect::definition(session, table.target_name()).await? else {
         return Ok(false);
     };
-    let mut rows = owned_rows(table, &current, [].iter()).unwrap_or_else(|| "TRUE".into());
-    if let Some(mark) = table.transforms().deleted_at().filter(|name| current.column(name).is_some()) {
-        rows = format!("{rows} AND {} IS NULL", quote::identifier(mark));
-    }
-    let has_rows = has_rows_where(session, table.target_name(), &rows).await?;
+    let rows = owned_rows(table, &current, [].iter()).unwrap_or_else(|| "TRUE".into());
+    let has_rows = has_rows_where(
+        session,
+        table.target_name(),
+        &format!("{rows} AND {}", unmarked_rows(table, &current)),
+    )
+    .await?;
     if has_rows {
         table.set_contract(target, existing);
     }
     Ok(has_rows)
+}
+
+fn unmarked_rows(table: &TableSchema, current: &TableDefinition) -> String {
+    let mark = table.transforms().deleted_at().filter(|name| current.column(name).is_some());
+    mark.map_or_else(|| "TRUE".into(), |name| format!("{} IS NULL", quote::identifier(name)))
 }
 
 /// Like `take_on`, for a table that the job creates or empties.
@@ -75,9 +82,17 @@ pub(crate) async fn move_boundary(
     let current = inspect::definition(session, table.target_name()).await?.unwrap_or_default();
     let old = owned_rows(known, &current, [].iter()).unwrap_or_else(|| "FALSE".into());
     let new = owned_rows(table, &current, [].iter()).unwrap_or_else(|| "TRUE".into());
-    let gains_rows = has_rows_where(session, table.target_name(), &format!("{new} AND {old} IS NOT TRUE")).await?;
+    let gains_rows = has_rows_where(
+        session,
+        table.target_name(),
+        &format!("{new} AND {old} IS NOT TRUE AND {}", unmarked_rows(known, &current)),
+    )
+    .await?;
+    let on_narrowing = Tenancy::exclusive(table.contract().kind()).decide(TableEvent::NarrowRule);
     table.amend_contract(|history| {
-        history.former_conditions.push(former);
+        if matches!(on_narrowing, Reaction::Apply | Reaction::Mark) {
+            history.former_conditions.push(former);
+        }
         if gains_rows {
             history.provenance = history.provenance.max(existing.provenance);
         }
@@ -200,7 +215,17 @@ pub(crate) async fn tenancy(session: &mut Session, table: &TableSchema, others: 
     let written = writers
         .map(|writer| owned_rows(writer, &current, [].iter()).unwrap_or_else(|| "FALSE".into()))
         .join(" OR ");
-    let has_foreign_rows = has_rows_where(session, table.target_name(), &format!("({written}) IS NOT TRUE")).await?;
+    // A row that was marked under an earlier `where` is still the job's.
+    let candidates = table
+        .transforms()
+        .origin_filter()
+        .map_or_else(|| unmarked_rows(table, &current), |_| "TRUE".into());
+    let has_foreign_rows = has_rows_where(
+        session,
+        table.target_name(),
+        &format!("({written}) IS NOT TRUE AND {candidates}"),
+    )
+    .await?;
     Ok(if has_foreign_rows {
         Tenancy::new(table, Occupancy::ForeignRows)
     } else {
@@ -211,6 +236,7 @@ pub(crate) async fn tenancy(session: &mut Session, table: &TableSchema, others: 
 pub(crate) fn other_shards(others: &[SharedTableWriter], server: ServerVersion) -> Vec<OtherShard> {
     let shard = |other: &SharedTableWriter| OtherShard {
         who: other.who.clone(),
+        kind: other.table.contract().kind(),
         definition: create::translated(&other.table.live_target_definition(), server),
         retired_columns: other.table.contract().history().retired_columns.clone(),
     };

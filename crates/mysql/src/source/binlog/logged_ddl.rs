@@ -26,6 +26,16 @@ impl LoggedDdl {
         matches!(touch, TableImpact::Definition | TableImpact::Unclear)
     }
 
+    /// Whether the statement may have added or removed a column with this name, provided that it concerns the column's table.
+    pub(crate) fn may_affect_column(&self, name: &str) -> bool {
+        let text = String::from_utf8_lossy(&self.text).to_lowercase();
+        let keeps_table = ["alter ", "truncate ", "create index ", "drop index "]
+            .iter()
+            .any(|verb| text.starts_with(verb))
+            && !text.contains("rename");
+        !keeps_table || !text.is_ascii() || name.contains('`') || text.contains(&name.to_lowercase())
+    }
+
     /// Parses an event's `Info` text, in which the server prefixes the default schema: ``use `shop`; ALTER …``.
     fn read(info: &[u8]) -> Option<Self> {
         let (schema, text) = match info.strip_prefix(b"use `") {

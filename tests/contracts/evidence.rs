@@ -1,0 +1,192 @@
+//! What a job needs to know before it deletes a row or a column, beyond the single events of the decision table.
+
+use super::cell::is_settled;
+use super::statements::alter_online;
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+use crate::support::wait::has_applied;
+
+const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT)";
+const SHARDS: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nadd = { shard = { from = \"table\", origin = true } }";
+
+fn cluster_with(name: &str, statements: &[&str], rule: &str) -> TestCluster {
+    let mut cluster = TestCluster::builder(name).one_peer().build();
+    cluster.on_source(statements);
+    set_rule(&mut cluster, rule);
+    cluster
+}
+
+fn set_rule(cluster: &mut TestCluster, rule: &str) {
+    cluster.job.extra = cluster.expand(&format!("[[tables]]\nschema = \"{{}}\"\n{rule}\n"));
+}
+
+/// Waits until the job is up to date, and checks the rows of `t` at that moment.
+#[track_caller]
+fn assert_rows(cluster: &TestCluster, expected: &str) {
+    let executed = cluster.runtime.block_on(cluster.source.executed());
+    cluster.await_progress("the job is up to date", |status| {
+        is_settled(status) && has_applied(status, &executed)
+    });
+    assert_eq!(
+        cluster.text(&servers().target, "SELECT GROUP_CONCAT(id, v ORDER BY id) FROM {}.t"),
+        expected
+    );
+}
+
+fn target_columns(cluster: &TestCluster) -> String {
+    let columns = "GROUP_CONCAT(column_name, IF(is_nullable = 'NO', '!', '') ORDER BY column_name)";
+    cluster.text(
+        &servers().target,
+        &format!("SELECT {columns} FROM information_schema.columns WHERE table_schema = '{{}}'"),
+    )
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_job_owns_the_rows_of_its_present_and_former_condition_only() {
+    let mut cluster = cluster_with(
+        "boundary",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 60)"],
+        "where = \"n < 100\"",
+    );
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (8, 'y', NULL), (9, 'z', 1000)"]);
+    alter_online(&cluster, "t", "ADD KEY (v)");
+    assert_rows(&cluster, "1a,2b,8y,9z");
+
+    set_rule(&mut cluster, "where = \"n < 50\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    assert_rows(&cluster, "1a,8y,9z");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (7, 'x', 70)"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    assert_rows(&cluster, "1a,7x,8y,9z");
+
+    // A wider condition does not make the rows that it covers the job's.
+    set_rule(&mut cluster, "where = \"n < 100\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.await_failure("PEER1315");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE id = 7"), 1);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,2b,8y,9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_rows_that_the_job_found_survive_an_automatic_resync() {
+    let mut cluster = cluster_with("found", &[TABLE], "");
+    cluster.on_target(&["CREATE DATABASE {}", TABLE, "INSERT INTO {}.t VALUES (9, 'z', 9)"]);
+    cluster.job.start = "now";
+    cluster.start_job();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', 1)"]);
+    alter_online(&cluster, "t", "ADD UNIQUE (v)");
+    assert!(cluster.await_failure("PEER1315").to_string().contains("merge = true"));
+    set_rule(&mut cluster, "merge = true");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a,9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_surplus_row_is_found_in_a_shard_with_listed_columns() {
+    let rule =
+        |table, filter| format!("table = \"{table}\"\nto = {{ table = \"t\" }}\ncolumns = [\"id\", \"v\"]\nwhere = \"{filter}\"");
+    let rules = format!(
+        "{}\n[[tables]]\nschema = \"{{}}\"\n{}",
+        rule("t", "id < 100"),
+        rule("u", "id >= 100")
+    );
+    let cluster = cluster_with(
+        "listed",
+        &[TABLE, "CREATE TABLE {}.u LIKE {}.t", "INSERT INTO {}.u VALUES (100, 'a', 1)"],
+        &rules,
+    );
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (50, 'x')"]);
+    cluster.assert_refused(&["verify", &cluster.job.name], r#""verdict":"different""#);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    assert_rows(&cluster, "100a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_resync_obeys_on_ddl() {
+    let mut cluster = cluster_with("obeyed", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 5)"], "");
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\", create-table = \"skip\" }\n".into();
+    cluster.start_job();
+    cluster.on_source(&["ALTER TABLE {}.t ADD seen INT", "CREATE TABLE {}.skipped (s INT PRIMARY KEY)"]);
+    assert_rows(&cluster, "1a");
+    cluster.on_source(&[
+        "SET sql_log_bin = 0",
+        "ALTER TABLE {}.t DROP n, ADD missed INT",
+        "UPDATE {}.t SET v = 'b'",
+    ]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    assert_rows(&cluster, "1b");
+    assert_eq!(target_columns(&cluster), "id!,n,v");
+    assert_eq!(cluster.target_number("SELECT n FROM {}.t"), 5);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_resync_of_one_table_finds_a_column_that_was_added_without_logging() {
+    let cluster = cluster_with("unlogged", &[TABLE], "");
+    cluster.start_job();
+    cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t ADD c INT"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', 1, 7)", "ALTER TABLE {}.t ADD KEY (v)"]);
+    cluster.await_state("failed");
+    cluster
+        .try_cli(&["resync", &cluster.job.name, "--table", "{}.t", "--yes"])
+        .unwrap();
+    assert_rows(&cluster, "1a");
+    assert_eq!(cluster.target_number("SELECT c FROM {}.t"), 7);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_row_that_a_replace_removes_is_marked_as_deleted() {
+    let setup = [
+        TABLE,
+        "ALTER TABLE {}.t ADD UNIQUE (n)",
+        "INSERT INTO {}.t VALUES (1, 'a', 1)",
+    ];
+    let mut cluster = cluster_with("replaced", &setup, "on_delete = { set = \"deleted_at\" }\nmerge = true");
+    assert!(cluster.refusal(&["submit", &cluster.file()]).contains("PEER1125"));
+    set_rule(&mut cluster, "on_delete = { set = \"deleted_at\" }");
+    cluster.start_job();
+    cluster.on_source(&[
+        "REPLACE INTO {}.t VALUES (2, 'b', 1)",
+        "SET binlog_row_image = MINIMAL",
+        "REPLACE INTO {}.t (id, v, n) VALUES (3, 'c', 1)",
+    ]);
+    assert_rows(&cluster, "1a,2b,3c");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.t WHERE deleted_at IS NULL"), 3);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_column_is_added_filled_and_required_on_shards_with_different_definitions() {
+    let setup = [
+        "CREATE TABLE {}.s1 (id INT PRIMARY KEY, v CHAR(1), n INT NOT NULL)",
+        "CREATE TABLE {}.s2 (v CHAR(2), id INT PRIMARY KEY)",
+        "INSERT INTO {}.s1 VALUES (1, 'a', 1)",
+        "INSERT INTO {}.s2 VALUES ('bb', 2)",
+    ];
+    let cluster = cluster_with("required", &setup, SHARDS);
+    cluster.start_job();
+    for (shard, write) in [
+        ("s1", "INSERT INTO {}.s2 VALUES ('c', 3)"),
+        ("s2", "INSERT INTO {}.s1 VALUES (4, 'd', 4, 4)"),
+    ] {
+        cluster.on_source(&[
+            &format!("ALTER TABLE {{}}.{shard} ADD c INT"),
+            &format!("UPDATE {{}}.{shard} SET c = id"),
+            &format!("ALTER TABLE {{}}.{shard} MODIFY c INT NOT NULL"),
+            write,
+        ]);
+    }
+    assert_rows(&cluster, "1a,2bb,3c,4d");
+    assert_eq!(target_columns(&cluster), "c!,id!,n,shard!,v");
+    assert!(!cluster.peers.any().log().contains("requires a resynchronization"));
+    cluster.job_command("verify");
+}

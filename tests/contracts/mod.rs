@@ -1,0 +1,82 @@
+//! The decision table of `peer_replication::contract`, cell by cell on real servers, and the evidence for ownership.
+
+mod cell;
+mod evidence;
+mod reference;
+mod statements;
+mod topic;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+
+use itertools::iproduct;
+use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
+use peer_schema::table::TableKind;
+use strum::VariantArray;
+
+use crate::support::servers::{self, Server};
+
+const WORKERS: usize = 3;
+/// Without `CONTRACT_CELLS`, one cell in this many is tested. That covers every row and every event.
+const SAMPLE_STEP: usize = 7;
+
+/// Returns the rows of the decision table that can occur. A table without a boundary becomes a shared table when it gets another writer.
+fn tenancies() -> Vec<Tenancy> {
+    let occurs = |tenancy: &Tenancy| match tenancy.kind {
+        TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay => tenancy.occupancy == Occupancy::Exclusive,
+        TableKind::TwoWaySlice | TableKind::Topic => tenancy.occupancy != Occupancy::ForeignRows,
+        _ => true,
+    };
+    iproduct!(TableKind::VARIANTS, Occupancy::VARIANTS)
+        .map(|(&kind, &occupancy)| Tenancy { kind, occupancy })
+        .filter(occurs)
+        .collect()
+}
+
+/// Runs the selected cells of some kinds, and compares each reaction that `observe` returns with the table's.
+fn run_cells(is_tested: fn(TableKind) -> bool, observe: fn(Server, Tenancy, TableEvent) -> Reaction) {
+    let source = servers::start("cells", &["--loose-innodb_native_foreign_keys=ON"]);
+    let name = |(tenancy, event): &(Tenancy, &TableEvent)| format!("{:?}/{:?}/{event:?}", tenancy.kind, tenancy.occupancy);
+    let cells = iproduct!(tenancies(), TableEvent::VARIANTS).filter(|(tenancy, _)| is_tested(tenancy.kind));
+    let cells: Vec<_> = match std::env::var("CONTRACT_CELLS") {
+        Ok(parts) => cells
+            .filter(|cell| parts.split(' ').any(|part| name(cell).contains(part)))
+            .collect(),
+        Err(_) => cells.step_by(SAMPLE_STEP).collect(),
+    };
+    let queue = Mutex::new(cells.iter());
+    let next = || queue.lock().unwrap().next();
+    let failures = Mutex::new(Vec::new());
+    let work = || {
+        while let Some(cell @ &(tenancy, &event)) = next() {
+            if catch_unwind(AssertUnwindSafe(|| {
+                assert_eq!(observe(source, tenancy, event), tenancy.decide(event))
+            }))
+            .is_err()
+            {
+                eprintln!("cell {} failed", name(cell));
+                failures.lock().unwrap().push(name(cell));
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..WORKERS {
+            scope.spawn(work);
+        }
+    });
+    let failures = failures.into_inner().unwrap();
+    println!("{} cells, {} failed", cells.len(), failures.len());
+    assert!(failures.is_empty(), "{}", failures.join(" "));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_p17_decision_table_holds_for_tables() {
+    run_cells(|kind| kind != TableKind::Topic, cell::observe);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p17_decision_table_holds_for_topics() {
+    run_cells(|kind| kind == TableKind::Topic, topic::observe);
+}
