@@ -175,7 +175,19 @@ impl Cell {
                     .strip_suffix("; -- on the target")
             });
             cluster.on_target(&sql.collect::<Vec<_>>());
-            cluster.run_suggested_commands();
+            for step in status["failure"]["action"]["continuation"].as_array().unwrap() {
+                let options = step["options"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|option| option.as_str().unwrap());
+                cluster.cli(
+                    &[step["verb"].as_str().unwrap(), &cluster.job.name]
+                        .into_iter()
+                        .chain(options)
+                        .collect::<Vec<_>>(),
+                );
+            }
         }
     }
 

@@ -397,7 +397,7 @@ fn p1_merged_tables_support_row_moves_and_shared_ddl() {
         "SELECT CONCAT_WS('|', id, v, x) FROM {}.every ORDER BY id",
     );
     cluster.on_source(&["TRUNCATE {}.old"]);
-    await_failed(&cluster, "live of this job is written into");
+    await_failed(&cluster, "live of this job");
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.every"), 5, "nothing is lost");
 }
 

@@ -127,11 +127,3 @@ fn update_rules(cluster: &mut TestCluster, rules: &str) {
     cluster.job.extra = cluster.expand(rules);
     cluster.cli(&["submit", "--update", &cluster.file()]);
 }
-
-/// Waits until the job fails, runs the command that it suggests, and returns the error's text.
-fn follow_advice(cluster: &TestCluster) -> String {
-    let failure = &cluster.await_state("failed")["failure"];
-    let command = failure["commands"][0].as_array().unwrap_or_else(|| panic!("{failure:#}"));
-    cluster.cli(&command.iter().map(|word| word.as_str().unwrap()).collect_vec());
-    failure["text"].to_string()
-}

@@ -191,7 +191,17 @@ impl<'a> Reconciliation<'a> {
                 continue;
             };
             next_position = at + 1;
-            if is_untouched {
+            // A column that has stayed wider may be too long for a new index.
+            let mut new_indexes = self
+                .wanted
+                .indexes
+                .iter()
+                .filter(|index| self.current.index(&index.name).is_none());
+            if is_untouched
+                && !(stores(&columns[at], wanted)
+                    && !stores(widened, &columns[at])
+                    && new_indexes.any(|index| index.columns().any(|own| own == name)))
+            {
                 continue;
             }
             let own = &columns[at];

@@ -72,13 +72,24 @@ pub fn key_event(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
     if is_safe {
         return (!has_same_key).then_some(TableEvent::RedefineKey);
     }
+    (!has_same_key || !keeps_identity(before, after, intent)).then_some(TableEvent::RewriteKey)
+}
+
+/// Like `key_event`, for changes that the job has not seen.
+pub fn missed_key_event(before: &TableSchema, after: &TableSchema) -> Option<TableEvent> {
+    let intent = ChangeIntent::default();
+    key_event(before, after, &intent, keeps_identity(before, after, &intent))
+}
+
+/// Whether the columns of the old key and of the boundary keep their values.
+fn keeps_identity(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent) -> bool {
     let boundary = before
         .contract()
         .boundary()
         .and_then(|boundary| RowFilter::new(boundary, before).ok());
     let key = before.key.iter().flat_map(|key| key.columns.iter().copied());
     let mut identifying = key.chain(boundary.iter().flat_map(RowFilter::columns_at));
-    (!has_same_key || !identifying.all(|at| keeps_values(before, at, after, intent))).then_some(TableEvent::RewriteKey)
+    identifying.all(|at| keeps_values(before, at, after, intent))
 }
 
 /// Returns why a source table's `where` may select other rows after a change; `None` if it selects the same.

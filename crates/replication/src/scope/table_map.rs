@@ -85,11 +85,19 @@ fn map_by_rule(
         transforms.on_delete = OnDelete::Apply;
         skip.extend((!skip.contains(&RowKind::Delete)).then_some(RowKind::Delete));
     }
+    let filter = chosen.rule.as_ref().and_then(|rule| rule.filter.clone());
+    let is_hidden = |at: usize| {
+        let name = &table.columns[at].name;
+        transforms.mask_of(name).is_some()
+            || !columns.is_empty() && !columns.iter().any(|mapped| mapped.at == at && mapped.name == *name)
+    };
+    let bound = filter.as_ref().and_then(|filter| RowFilter::new(filter, table).ok());
     let map = TableMap {
+        is_filter_hidden: bound.is_some_and(|filter| filter.columns_at().any(is_hidden)),
         parents: parents.iter().filter_map(on_target).collect(),
         to: chosen.to.clone(),
         columns,
-        filter: chosen.rule.as_ref().and_then(|rule| rule.filter.clone()),
+        filter,
         skip,
         merge: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         left_out: left_out.to_vec(),

@@ -1,6 +1,5 @@
 //! Derives a table's [`Contract`] from its rule and from what the sink has found on the target.
 
-use crate::filter::RowFilter;
 use crate::table::contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
 use crate::table::mapping::RowKind;
 use crate::table::schema::TableSchema;
@@ -18,7 +17,7 @@ impl Contract {
         let map = table.map.as_deref();
         let skipped = map.map_or(&[][..], |map| &map.skip);
         let filter = map.and_then(|map| map.filter.as_ref());
-        let condition = filter.filter(|filter| is_evaluable(table, filter));
+        let condition = filter.filter(|_| map.is_some_and(|map| !map.is_filter_hidden));
         let origin = table.transforms().origin_filter();
         let marks_rows = table.transforms().deleted_at().is_some();
         let keeps_rows = skipped.contains(&RowKind::Delete) || history.has_truncated_rows;
@@ -49,9 +48,4 @@ impl Contract {
             history,
         }
     }
-}
-
-/// Whether the target has every column of the filter, with the same name and values.
-fn is_evaluable(table: &TableSchema, filter: &str) -> bool {
-    RowFilter::new(filter, table).is_ok_and(|filter| filter.columns_at().all(|at| table.is_unchanged(&table.columns[at].name)))
 }

@@ -18,6 +18,9 @@ pub struct TableMap {
     /// The SQL condition that selects the replicated rows; `None` for all rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
+    /// Whether the target cannot evaluate `filter`, because one of its columns is omitted, renamed or masked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_filter_hidden: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skip: Vec<RowKind>,
     /// Other sources also write to the target table.
@@ -73,6 +76,7 @@ impl TableMap {
             to,
             columns: Vec::new(),
             filter: None,
+            is_filter_hidden: false,
             skip: Vec::new(),
             merge: false,
             left_out: Vec::new(),

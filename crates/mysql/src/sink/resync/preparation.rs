@@ -5,8 +5,8 @@
 
 use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
-    ExpectedTable, ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, has_key_of, key_event, owned_rows,
-    surplus_reaction,
+    ExpectedTable, ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, has_key_of, missed_key_event,
+    owned_rows, surplus_reaction,
 };
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
@@ -76,8 +76,8 @@ pub(crate) async fn prepare(
         table,
         contracts::tenancy(session, known.unwrap_or(table), others).await?.occupancy,
     );
-    let is_rewritten = known
-        .is_some_and(|known| key_event(&known.live_target_definition(), &on_target, &ChangeIntent::default(), false).is_some());
+    let key_event = known.and_then(|known| missed_key_event(&known.live_target_definition(), &on_target));
+    let is_rewritten = key_event == Some(TableEvent::RewriteKey);
     let other_key = key_difference(&on_target, &current)
         .or_else(|| (is_rewritten && !has_key_of(&current, &wanted)).then(|| "a key that the source has since changed".into()))
         .or_else(|| {
@@ -85,7 +85,7 @@ pub(crate) async fn prepare(
             let is_unbounded = tenancy.occupancy != Occupancy::Exclusive && owned_rows(table, &current, [].iter()).is_none();
             is_unbounded.then(|| "no column by which to recognize the job's rows".into())
         });
-    let on_new_key = tenancy.decide(TableEvent::RewriteKey);
+    let on_new_key = tenancy.decide(key_event.unwrap_or(TableEvent::RedefineKey));
     if let (Some(difference), Reaction::Stop) = (&other_key, on_new_key) {
         let found = format!("{difference}, while {}", contracts::describe(table, others));
         return Err(Error::unsuitable(
@@ -115,7 +115,7 @@ pub(crate) async fn prepare(
     table.amend_contract(|history| history.retired_columns.clone_from(&expected.retired_columns));
     table.state.foreign_indexes = foreign.indexes;
     table.state.replaced_rows = known.unwrap_or(table).contract().widest_boundary();
-    let may_replace = on_new_key == Reaction::Stage
+    let may_replace = tenancy.decide(TableEvent::RewriteKey) == Reaction::Stage
         && surplus_reaction(table) == Reaction::Apply
         && foreign.columns.is_empty()
         && protected.is_empty();
