@@ -16,8 +16,9 @@ use peer_mysql::stages::{MysqlSource, prerequisites};
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::{JobSpec, SourceStatus, Task};
+use peer_replication::scope::TableLimits;
+use peer_replication::stream::Progress;
 use peer_replication::wire::{Json, WireError};
-use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +105,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     };
     let spec = request.spec.into_inner();
     let progress = request.progress.into_inner();
-    let admitted = admit(own, &request.job, &spec).await;
+    let admitted = admit(own, &request.job, &spec, &progress).await;
     let auditor = own.clone();
     let sender = peer.clone();
     let job = request.job.clone();
@@ -166,15 +167,20 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     audited.await;
 }
 
-/// Checks that a subscription is for a job in this peer's job table, and that it uses that job's source login.
-async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Diagnostic> {
-    let (record, _) = privileged::known_job(own, job).await?;
-    let mut versions = record
-        .spec
-        .values()
-        .filter_map(|entry| JobSpec::deserialize(&entry.spec).ok());
-    if !versions.any(|known| known.source.servers() == spec.source.servers()) {
-        let found = format!("peer {} has a version of the job with a different source", own.name());
+/// Checks that a subscription is for a job in this peer's job table, with that job's source login and current rules.
+async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec, progress: &Progress) -> Result<(), Diagnostic> {
+    privileged::known_job(own, job).await?;
+    let requested = TableLimits::of(progress.next_scope.as_deref().unwrap_or(&spec.scope()));
+    let is_same = |known: JobSpec| {
+        known.source.servers() == spec.source.servers()
+            && known.publishes_statements() == spec.publishes_statements()
+            && TableLimits::of(&known.scope()) == requested
+    };
+    if !privileged::has_version(own, job, is_same).await {
+        let found = format!(
+            "peer {} has a version of the job with a different source or different tables",
+            own.name()
+        );
         return Err(Diagnostic::new(
             ErrorCode::NoPeerForDatabase,
             format!("job {job}"),

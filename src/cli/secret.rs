@@ -1,4 +1,4 @@
-//! `peer secret set`, `allow`, `trust` and `list`: the database passwords stored on this machine.
+//! `peer secret set`, `allow`, `limit`, `trust` and `list`: the database passwords stored on this machine.
 //!
 //! These commands use only local files and contact no peer, so access depends on write permission for the folder, not on network
 //! access. A password is read from the terminal without echo, or from standard input; it is never printed.
@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{self, ListedSecret, NewPassword, SecretError, SecretStore, parse_endpoint};
-use peer_replication::scope::AllowedSchemas;
+use peer_replication::scope::{AllowedSchemas, TableLimits};
 use peer_replication::secret::{SecretPolicy, SecretUse};
 
 use crate::cli::address::is_peer_configured;
 use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates};
 use crate::commands::error::CommandError;
+use crate::config::job::parse_job;
 use crate::node;
 use crate::node::flags::NodeFlags;
 use crate::telemetry::terminal;
@@ -74,6 +75,21 @@ pub enum SecretCommand {
         /// A schema to add, if the secret is limited to certain schemas; may be repeated
         #[arg(long = "schema", value_name = "SCHEMA")]
         schemas: Vec<String>,
+        /// Where the peer is.
+        #[command(flatten)]
+        place: SecretLocation,
+    },
+    /// Limit a source's secret to the tables, columns, rows and masks of a job file
+    #[command(after_help = "Example: peer secret limit orders-src --to orders.toml")]
+    Limit {
+        /// Name of the secret
+        name: String,
+        /// The job file whose rules replace the current limits
+        #[arg(long, value_name = "FILE", required_unless_present = "remove")]
+        to: Option<PathBuf>,
+        /// Remove the limits
+        #[arg(long, conflicts_with = "to")]
+        remove: bool,
         /// Where the peer is.
         #[command(flatten)]
         place: SecretLocation,
@@ -171,7 +187,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             } else {
                 AllowedSchemas::new(schemas.clone())
             };
-            let policy = SecretPolicy::new(uses, schemas);
+            let policy = SecretPolicy::new(uses, schemas).with_limits(before.limits().cloned());
             terminal::eprint_line(&format!("The secret allows {policy}."));
             let written = store.set(name, &endpoints, &trust, &policy, password);
             let written = written.and_then(|file| {
@@ -201,11 +217,18 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             let policy = store(place)?
                 .allow(name, uses, schemas)
                 .map_err(|error| refuse(name, &error))?;
-            terminal::print_line(&if is_json {
-                serde_json::json!(policy).to_string()
-            } else {
-                format!("The secret allows {policy}.")
-            });
+            print_policy(&policy, is_json);
+            Ok(())
+        }
+        SecretCommand::Limit { name, to, place, .. } => {
+            let limits = to.as_deref().map(read_limits).transpose()?;
+            let policy = store(place)?.limit(name, limits).map_err(|error| refuse(name, &error))?;
+            if policy.limits().is_some_and(TableLimits::allows_unused_names) {
+                terminal::eprint_line(
+                    "To protect masked values after a rename too, name each table, and list the `columns` of those with masks.",
+                );
+            }
+            print_policy(&policy, is_json);
             Ok(())
         }
         SecretCommand::Trust { name, ca, place } => {
@@ -240,6 +263,26 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             Ok(())
         }
     }
+}
+
+fn read_limits(file: &Path) -> Result<TableLimits, CommandError> {
+    let text = std::fs::read_to_string(file).map_err(|error| {
+        CommandError::local(
+            &file.display().to_string(),
+            &error.to_string(),
+            "a job file",
+            "check the path",
+        )
+    })?;
+    Ok(TableLimits::of(&parse_job(&text).map_err(CommandError::invalid)?.scope()))
+}
+
+fn print_policy(policy: &SecretPolicy, is_json: bool) {
+    terminal::print_line(&if is_json {
+        serde_json::json!(policy).to_string()
+    } else {
+        format!("The secret allows {policy}.")
+    });
 }
 
 /// Refuses to overwrite the key of a hash, because nothing could restore it.

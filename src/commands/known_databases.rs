@@ -28,6 +28,7 @@ use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_import::{self, jobs_of};
+use crate::commands::mask_changes::MaskChanges;
 
 /// Parses and completes the jobs in `text`, and checks that the caller may use them and their databases.
 /// `is_change` is true if the job will be run rather than only inspected.
@@ -62,6 +63,9 @@ pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool
     }
     let known = jobs_of(peer, &spec.name);
     let spec = with_known_databases(&spec, &known).ok_or_else(|| unknown_databases(&spec, caller))?;
+    if is_change && let Some(fault) = MaskChanges::of(peer, &spec).await.refusal(caller) {
+        return Err(CommandError::new(CommandErrorKind::Forbidden, fault));
+    }
     if is_change && !known.iter().any(|old| has_same_targets(&spec, old)) {
         check_tables(peer, &spec).await?;
     }

@@ -17,6 +17,7 @@ pub mod job;
 pub mod job_change;
 mod job_import;
 pub(crate) mod known_databases;
+mod mask_changes;
 pub mod placement;
 pub mod syntax;
 pub mod target;

@@ -95,7 +95,8 @@ impl PrintedFix {
             } else if line.starts_with("kafka-") {
                 cluster.broker().run_tool(line);
             } else if is_local_command(line) {
-                cluster.peers.any().run_in_shell(line, PASSWORD);
+                let line = line.replace("FILE", self.file.as_deref().unwrap_or("FILE"));
+                cluster.peers.any().run_in_shell(&line, PASSWORD);
             } else if let Some(arguments) = line.strip_prefix("peer ") {
                 let words = shlex::split(arguments).expect(line);
                 let words = words.iter().map(|word| match word.as_str() {

@@ -6,3 +6,4 @@ mod logins;
 mod revocation;
 mod secrets;
 mod site_isolation;
+mod source_policy;

@@ -671,3 +671,37 @@ fn new_hash_applies_to_a_column_that_the_backlog_adds_or_renames() {
     assert_equal(&cluster);
     assert!(!target_has_seen_marker(&cluster));
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_masked_table_that_leaves_the_job_and_returns_under_other_names_is_not_sent() {
+    let mut cluster = paused_job("returns", "");
+    cluster.on_source(&[
+        "RENAME TABLE {}.t TO {}._t_old",
+        "ALTER TABLE {}._t_old CHANGE e mail VARCHAR(20)",
+        "RENAME TABLE {}._t_old TO {}.d",
+    ]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1126");
+    let listed = "[[tables]]\nschema = \"{}\"\ntable = \"d\"\ncolumns = [\"id\", \"n\"]\n";
+    update_rules(&mut cluster, &format!("{listed}{MASKED}"));
+    cluster.job_command("restart");
+    await_target(&cluster, "SELECT * FROM {}.d", &["1 n", "2 n"]);
+    assert!(!target_has_seen_marker(&cluster));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn gh_ost_with_a_checkpoint_and_forced_names_alters_a_masked_table() {
+    let cluster = paused_job("forced", "");
+    cluster.on_source(&[
+        "create /* gh-ost */ table {}._run_ghk (id INT PRIMARY KEY)",
+        "create /* gh-ost */ table {}._run_gho like {}.t",
+        "alter /* gh-ost */ table {}._run_gho ADD c INT DEFAULT 7",
+        "insert /* gh-ost */ ignore into {}._run_gho (id, n, e) SELECT * FROM {}.t",
+        "rename /* gh-ost */ table {}.t to {}._run_del, {}._run_gho to {}.t",
+    ]);
+    cluster.job_command("resume");
+    await_target(&cluster, "SELECT * FROM {}.t", &["1 n *********7 7", "2 n *********7 7"]);
+    assert_eq!(target_rows(&cluster, "SHOW TABLES FROM {}"), ["t"]);
+}

@@ -5,7 +5,7 @@ use peer_flow::login::credentials::{UnusableSecret, find_secret};
 use peer_flow::login::secrets::{self, KnownPassword, SecretError, shell_word};
 use peer_replication::job::database::Secret;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::scope::MaskKeys;
+use peer_replication::scope::{MaskKeys, SecretLimits, SourcePolicy, TableLimits};
 use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::table::TableSchema;
 
@@ -24,8 +24,31 @@ pub fn permit(connector: &Connector, spec: &JobSpec, task: Task) -> Result<(), E
         for name in spec.selection.mask_secrets() {
             mask_key(database, name)?;
         }
+        if spec.publishes_statements()
+            && let Some(limits) = secret_limits(connector, spec)?
+        {
+            return Err(Error::refused(limits.refuse_statements()));
+        }
     }
     Ok(())
+}
+
+/// Returns the limits of the secret for the job's source; `None` if it has none, or if the password is in the job definition.
+pub(crate) fn secret_limits(connector: &Connector, spec: &JobSpec) -> Result<Option<SecretLimits>, Error> {
+    let source = connector.database(spec.database(Task::Source));
+    let Secret::Named(name) = &source.password else {
+        return Ok(None);
+    };
+    let limits = permit_use(&source, SecretUse::Read)?.and_then(|policy| policy.limits().cloned());
+    Ok(limits.map(|limits| SecretLimits::new(name.clone(), limits)))
+}
+
+/// Returns what this machine may send for a job. `spec` must have the job's current rules.
+pub fn source_policy(connector: &Connector, spec: &JobSpec) -> Result<SourcePolicy, Error> {
+    Ok(SourcePolicy::new(
+        TableLimits::of(&spec.scope()),
+        secret_limits(connector, spec)?,
+    ))
 }
 
 /// Returns the keys of these tables' masks. Fails unless each key may be used for the schemas of its tables.

@@ -12,6 +12,7 @@ use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::JobSpec;
+use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
@@ -40,6 +41,16 @@ pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<J
             "No action needed if the job was just submitted. Otherwise, check `peer members`.",
         )
     })
+}
+
+/// Whether this peer's job table has a matching live version of the job, or receives one in time.
+pub(crate) async fn has_version(peer: &PeerHandle, job: &JobName, matches: impl Fn(JobSpec) -> bool) -> bool {
+    let mut table = peer.jobs().watch();
+    let arrival = table.wait_for(|table| {
+        let mut versions = table.get(job).into_iter().flat_map(|record| record.spec.values());
+        versions.any(|entry| JobSpec::deserialize(&entry.spec).is_ok_and(&matches))
+    });
+    matches!(timeout(TABLE_TIMEOUT, arrival).await, Ok(Ok(_)))
 }
 
 /// Returns a request's action and job, for the audit log. `None` if the request uses no secret, or only tests a login.

@@ -23,7 +23,6 @@ use peer_mysql::source::{session, tables};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::verify::export;
 use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
-use peer_replication::ddl::mask_guard;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -152,15 +151,10 @@ async fn read_source(
     credentials::permit(peer.me().connector(), spec, Task::Source)?;
     if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
         credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
-        let others = match rows {
-            RowsRequest::Summaries(tables) => &tables[..],
-            _ => &[],
-        };
-        let wanted = spec.scope().selector();
-        for table in others.iter().chain([table]) {
-            mask_guard::check_request(table, &wanted).map_err(Error::refused)?;
-        }
-        return peer.verifications().digesters().answer(&server, table, rows).await;
+        let policy = credentials::source_policy(peer.me().connector(), spec)?;
+        let digesters = peer.verifications().digesters();
+        digesters.require_clearance(&server, &policy, table, rows).await?;
+        return digesters.answer(&server, table, rows).await;
     }
     let mut session = session::connect(&server).await?;
     let mut answer = RowsResponse::default();

@@ -35,6 +35,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::job_or_text::JobOrText;
 use crate::commands::job::rule_update::rule_update_fault;
+use crate::commands::mask_changes::MaskChanges;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, plural, write_field, write_wrapped};
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
@@ -130,6 +131,12 @@ async fn plan_job(peer: &PeerHandle, spec: &JobSpec) -> PlanView {
     if let Some(scope) = &scope {
         plan.faults.extend(rule_update_fault(scope, spec, &own));
     }
+    let masks = MaskChanges::of(peer, spec).await;
+    plan.weakened_masks = masks.weakened();
+    // A viewer plans a job that someone else will submit.
+    if peer.caller().has_role(Role::Operator) {
+        plan.faults.extend(masks.refusal(peer.caller()));
+    }
     let others = overlap_findings(peer, spec, &own).await;
     let json = to_document(spec);
     let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
@@ -157,6 +164,9 @@ pub struct PlanView {
     pub running: bool,
     /// The differences from the current job, highest impact first. Empty for a new job.
     pub differences: Vec<DifferenceView>,
+    /// How the job would reveal columns that it, or another job on its source, masks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub weakened_masks: Vec<String>,
     pub placement: Vec<PlacementView>,
     /// For each task, the number of peers per placement verdict, and the chosen peer.
     pub placement_summary: Vec<PlacementSummaryView>,
@@ -248,6 +258,7 @@ fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: 
         version: old.map(JobRecord::version),
         running: standing == UpdateBase::Running,
         differences: found.into_iter().map(difference).collect(),
+        weakened_masks: Vec::new(),
         placement: placement_rows(&placed),
         placement_summary: placement_summary(&placed, &view.roster, owner, source),
         table: digest(view, root),
@@ -379,6 +390,9 @@ impl ResponseText for PlanView {
         let more = self.differences.len().saturating_sub(DIFFERENCES_MAX);
         if more > 0 {
             write_field(&mut text, "", &format!("and {more} more"));
+        }
+        for change in &self.weakened_masks {
+            write_wrapped(&mut text, "mask", &format!("{change}; this needs an admin"), width);
         }
         let digest: String = self.table.digest.chars().take(DIGEST_DIGITS).collect();
         let agree = self.table.agree;
@@ -721,6 +735,7 @@ mod tests {
                     spread: None,
                 })
                 .to_vec(),
+            weakened_masks: Vec::new(),
             placement_summary: vec![PlacementSummaryView {
                 task: "sink".into(),
                 chosen: Some("bj-1".into()),

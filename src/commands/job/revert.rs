@@ -19,6 +19,7 @@ use crate::commands::job::plan::check_update;
 use crate::commands::job::submit::{SubmitView, next_version, refuse_update};
 use crate::commands::job_change::live_job;
 use crate::commands::known_databases::check_spec;
+use crate::commands::mask_changes::MaskChanges;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand};
 
 /// Revert a job to an earlier version
@@ -46,6 +47,7 @@ impl PeerCommand for Revert {
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let old = live_job(peer, &self.job)?;
         let mut warnings = Vec::new();
+        let mut masks = None;
         if let Ok(wanted) = spec_of(&old, self.version) {
             refuse_update(peer, &old, wanted).await?;
             // Skip these checks if this version of `peer` cannot parse the spec. The peer that runs the job will reject the spec
@@ -54,9 +56,13 @@ impl PeerCommand for Revert {
                 // Check access again. The old version may name databases that an admin has since removed from the job.
                 let spec = check_spec(peer, spec, true).await?;
                 warnings = check_update(peer, &old, &spec).await?;
+                masks = Some(MaskChanges::of(peer, &spec).await);
             }
         }
         let reverted = next_version(peer, &self.job, JobTableChange::Revert(self.version)).await?;
+        if let Some(masks) = masks {
+            masks.audit(peer).await;
+        }
         Ok(SubmitView { warnings, ..reverted })
     }
 }

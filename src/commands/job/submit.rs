@@ -36,6 +36,7 @@ use crate::commands::job::check;
 use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
 use crate::commands::job::rule_update::rule_update_fault;
 use crate::commands::job_change::{live_job, refuse_during_switch};
+use crate::commands::mask_changes::MaskChanges;
 use crate::commands::target::target_error;
 use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 
@@ -183,6 +184,7 @@ impl Submit {
         warnings: Vec<CheckLine>,
     ) -> Result<SubmitView, CommandError> {
         let json = to_document(spec);
+        let masks = MaskChanges::of(peer, spec).await;
         let instance = peer.new_instance();
         let known = peer.record(&spec.name);
         let old = known.clone().filter(|record| record.is_alive());
@@ -200,6 +202,7 @@ impl Submit {
         };
         let changed = peer.jobs().change(&spec.name, change).await;
         let (mut record, is_changed) = changed.map_err(|error| submit_error(spec, old.as_deref(), error))?;
+        masks.audit(peer).await;
         let result = match (is_changed, &old) {
             (false, _) => SubmitResult::Unchanged,
             (true, None) => SubmitResult::Accepted,

@@ -166,9 +166,7 @@ fn check_sink_support(file: &Entry, spec: &JobSpec, skips_ddl: bool, faults: &mu
             rules.iter().any(|rule| rule.transforms.deleted_at().is_some()),
         ),
     ];
-    if matches!(&spec.sink.kind, SinkSpec::Kafka(sink) if sink.records.wants_query())
-        && rules.iter().any(|rule| !rule.transforms.mask.is_empty())
-    {
+    if spec.publishes_statements() && rules.iter().any(|rule| !rule.transforms.mask.is_empty()) {
         faults.value_at(
             "tables",
             file.key_at("tables"),

@@ -253,6 +253,7 @@ fn planned(text: &str) -> PlanView {
         tables: None,
         tables_faults: Vec::new(),
         other_jobs: Vec::new(),
+        weakened_masks: Vec::new(),
         faults,
     }
 }

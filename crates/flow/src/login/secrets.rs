@@ -16,7 +16,7 @@ use std::slice;
 use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::secret_advice::create_mask_key;
-use peer_replication::scope::AllowedSchemas;
+use peer_replication::scope::{AllowedSchemas, TableLimits};
 use peer_replication::secret::{SecretInventory, SecretPolicy, SecretUse};
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
@@ -27,8 +27,8 @@ use thiserror::Error;
 use crate::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
 
 const SUFFIX: &str = ".toml";
-/// Maximum size of a secret's file or a password file. A password has at most a few hundred bytes.
-const FILE_BYTES_MAX: u64 = 64 << 10;
+/// Maximum size of a secret's file or a password file. It has room for the limits of the largest job.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 pub const NAME_FORM: &str = "1 to 64 letters, digits, _ and -, beginning with a letter or digit";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,6 +212,7 @@ struct SecretFile {
     cleartext: bool,
     ca: Option<TrustedCa>,
     socket: Option<SocketLogin>,
+    limits: Option<TableLimits>,
 }
 
 impl SecretFile {
@@ -225,7 +226,7 @@ impl SecretFile {
     }
 
     fn policy(&self) -> SecretPolicy {
-        SecretPolicy::new(self.uses.iter().copied(), self.schemas.clone())
+        SecretPolicy::new(self.uses.iter().copied(), self.schemas.clone()).with_limits(self.limits.clone())
     }
 }
 
@@ -308,7 +309,8 @@ impl SecretStore {
                 )
             })?;
             Ok(KnownPassword {
-                policy: SecretPolicy::new(uses, AllowedSchemas::new(words("_SCHEMAS"))),
+                policy: SecretPolicy::new(uses, AllowedSchemas::new(words("_SCHEMAS")))
+                    .with_limits(limits_from_environment(&in_variable, &variable)?),
                 text: password,
                 client_identity: read_pem(
                     &words("_CLIENT_CERTIFICATE")
@@ -336,6 +338,7 @@ impl SecretStore {
             NewPassword::Text(text) => (Some(text), None),
             NewPassword::File(path) => (None, Some(path)),
         };
+        let old = self.read(&self.file_of(name)?).ok();
         let secret = SecretFile {
             endpoints: endpoints.to_vec(),
             certificates: trust.certificates.clone(),
@@ -346,11 +349,9 @@ impl SecretStore {
             schemas: policy.schemas().clone(),
             password,
             password_file,
-            // Keep the client certificate when the password changes.
-            client_certificate_files: self
-                .read(&self.file_of(name)?)
-                .map(|old| old.client_certificate_files)
-                .unwrap_or_default(),
+            // Keep the limits and the client certificate when the password changes.
+            limits: old.as_ref().and_then(|old| old.limits.clone()),
+            client_certificate_files: old.map(|old| old.client_certificate_files).unwrap_or_default(),
         };
         self.save(name, &secret)
     }
@@ -380,6 +381,13 @@ impl SecretStore {
         self.save(name, &secret).map(|_| secret.policy())
     }
 
+    /// Replaces or removes the limits on what a source task may send, and returns the secret's new policy.
+    pub fn limit(&self, name: &str, limits: Option<TableLimits>) -> Result<SecretPolicy, SecretError> {
+        let mut secret = self.read(&self.file_of(name)?)?;
+        secret.limits = limits;
+        self.save(name, &secret).map(|_| secret.policy())
+    }
+
     pub fn endpoints(&self, name: &str) -> Result<Vec<String>, SecretError> {
         Ok(self.read(&self.file_of(name)?)?.endpoints)
     }
@@ -390,7 +398,10 @@ impl SecretStore {
             certificates: secret.certificates.iter().map(|digits| format!("sha256:{digits}")).collect(),
             ..secret.clone()
         };
-        let text = toml::to_string(&written).expect("strings and lists of strings are always TOML");
+        let text = toml::to_string(&written).expect("every field has a form in TOML");
+        if text.len() as u64 > FILE_BYTES_MAX {
+            return Err(too_large(&file));
+        }
         let written = self.write(&file, &text);
         written.map_err(|error| {
             unusable(
@@ -559,6 +570,18 @@ impl SecretStore {
     }
 }
 
+fn limits_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Option<TableLimits>, SecretError> {
+    let name = format!("{prefix}_LIMITS");
+    let limits = variable(&name).map(|text| toml::from_str(&text)).transpose();
+    limits.map_err(|_| {
+        unusable(
+            Path::new(&name),
+            "the variable is invalid",
+            "tables = [{ schema = \"…\", table = \"…\" }]",
+        )
+    })
+}
+
 /// Reads the variables that begin with `prefix`, the name of the password's variable.
 fn trust_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String>) -> Result<ServerTrust, SecretError> {
     let value = |suffix: &str| variable(&format!("{prefix}{suffix}")).filter(|value| !value.is_empty());
@@ -701,9 +724,21 @@ fn read_text(path: &Path, forbidden: u32) -> Result<(String, fs::Metadata), Secr
         let fix = chmod(if forbidden & 0o040 == 0 { "u=r,g=r,o=" } else { "600" }, path);
         return Err(unusable(path, &reason, fix));
     }
+    // A truncated file could still be valid, and lack a mask.
+    if found.len() > FILE_BYTES_MAX {
+        return Err(too_large(path));
+    }
     let mut text = String::new();
     file.take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
     Ok((text, found))
+}
+
+fn too_large(path: &Path) -> SecretError {
+    unusable(
+        path,
+        "the content exceeds 1 MiB",
+        "shorten it, for example with patterns for table names",
+    )
 }
 
 fn unusable(path: &Path, reason: &str, fix: impl Into<Action>) -> SecretError {

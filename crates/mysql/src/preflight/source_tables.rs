@@ -17,11 +17,13 @@ use peer_schema::row::cascade::find_deep_cascade;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, TableKind, TableSchema};
 
+use crate::credentials;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive, refused};
 use crate::preflight::selection::suggest_table;
+use crate::preflight::settings::global;
 use crate::schema::cascades;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::session::Session;
@@ -116,9 +118,33 @@ pub(super) async fn check(
         findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
     }
     tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
+    findings.extend(check_limits(session, spec, &schemas).await?);
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)
+}
+
+/// Checks the tables against the limits of the source's secret, and that the binary log allows enforcing those limits.
+async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<Vec<Diagnostic>, Error> {
+    let Some(limits) = credentials::secret_limits(session.connector(), spec)? else {
+        return Ok(Vec::new());
+    };
+    let mut faults: Vec<Diagnostic> = tables.iter().filter_map(|table| limits.check(table).err()).collect();
+    if !tables.iter().any(|table| limits.needs_logged_names(&table.name)) {
+        return Ok(faults);
+    }
+    let setting = global(session, "binlog_row_metadata").await?;
+    let fix = match setting.as_deref() {
+        Some("FULL") => return Ok(faults),
+        Some(_) => session.flavor().advice("binlog_row_metadata", "'FULL'").on(Side::Source),
+        None => Action::manual("limit the secret to a job file without `mask`, `columns` and `where`"),
+    };
+    faults.push(Check::new(ErrorCode::ColumnNamesNotLogged, "binlog_row_metadata").fail(
+        setting.unwrap_or_else(|| "a server without this setting".to_owned()),
+        "FULL, because the source's secret limits columns or rows",
+        fix,
+    ));
+    Ok(faults)
 }
 
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.

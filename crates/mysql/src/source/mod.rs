@@ -2,6 +2,7 @@
 
 pub mod binlog;
 pub mod chunks;
+pub(crate) mod clearance;
 pub mod definitions;
 pub(crate) mod replica_set;
 pub mod session;

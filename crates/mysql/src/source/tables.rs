@@ -195,6 +195,9 @@ pub(crate) async fn definitions_of(
     }
     let source = session.connector().database(spec.database(Task::Source));
     credentials::record_mask_keys(&source, &mut tables)?;
+    if let Some(limits) = credentials::secret_limits(session.connector(), spec)?.filter(|_| all.is_empty()) {
+        all.0.extend(tables.iter().filter_map(|table| limits.check(table).err()));
+    }
     Ok(all.or(tables))
 }
 
@@ -223,7 +226,7 @@ pub fn resolved<'a>(session: &'a mut Session, spec: &'a JobSpec) -> BoxFuture<'a
 pub fn first(faults: Diagnostics) -> Error {
     let fault = faults.0.into_iter().next().expect("as an error it is never empty");
     match fault.code {
-        ErrorCode::InvalidTransform => Error::refused(fault),
+        ErrorCode::InvalidTransform | ErrorCode::SecretLimitsExceeded => Error::refused(fault),
         _ => Error::unsuitable_because(fault),
     }
 }

@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::error_fix::log_full_rows;
 use crate::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::source::chunks::generated_values::fill;
+use crate::source::clearance::{Clearance, Withheld};
 use crate::stages::source_start::schema_id;
 use crate::{credentials, unix_us};
 
@@ -29,6 +30,7 @@ pub struct Projector {
     /// Tables with generated values that the source may have to compute, and the ordinals of those columns.
     computed: HashMap<SchemaId, (TableSchema, Vec<usize>)>,
     oracle: FilterOracle,
+    withheld: HashMap<SchemaId, Withheld>,
 }
 
 #[derive(Debug)]
@@ -77,7 +79,32 @@ impl Projector {
             tables: mapped,
             computed,
             oracle: FilterOracle::new(source),
+            withheld: HashMap::new(),
         })
+    }
+
+    /// Makes `project` fail at the first row that is not cleared. Until then, a change of scope may still replace its table.
+    #[must_use]
+    pub(crate) fn with_clearance(mut self, clearance: &Clearance, tables: &[TableSchema]) -> Self {
+        for (at, table) in tables.iter().enumerate() {
+            if let Some(withheld) = clearance.withheld().get(&table.name) {
+                self.withheld.insert(schema_id(at), withheld.clone());
+            }
+        }
+        self
+    }
+
+    fn require_clearance(&self, item: &Item) -> Result<(), Error> {
+        let withheld = match item {
+            _ if self.withheld.is_empty() => None,
+            Item::Chunk(chunk) => self.withheld.get(&chunk.table),
+            Item::Txn(part) => {
+                let mut tables = part.changes.iter().filter_map(|change| self.withheld.get(&change.table()));
+                tables.find(|table| !table.allows_event_at(&part.position))
+            }
+            _ => None,
+        };
+        withheld.map_or(Ok(()), |table| Err(table.error()))
     }
 
     pub(crate) fn close_idle_session(&mut self) {
@@ -89,6 +116,7 @@ impl Projector {
     /// # Errors
     /// A row does not match its table's definition, or a query to the source failed.
     pub(crate) async fn project(&mut self, mut item: Item) -> Result<Item, FlowError> {
+        self.require_clearance(&item)?;
         for (id, (table, wanted)) in &self.computed {
             let rows = match &mut item {
                 Item::Txn(part) => {

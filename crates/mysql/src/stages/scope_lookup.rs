@@ -11,7 +11,7 @@ use std::time::Duration;
 use peer_replication::ddl::mask_guard;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
-use peer_replication::scope::{JobScope, ScopeEffect, TableSelector, with_map};
+use peer_replication::scope::{JobScope, ScopeEffect, TableLimits, TableSelector, with_map};
 use peer_replication::stream::{
     AffectedTables, BinlogPosition, Position, PositionForm, Replacement, ScopeChange, TransactionSet,
 };
@@ -140,12 +140,17 @@ impl ScopeLookup {
         })
     }
 
+    /// Whether the source's policy may withhold rows that the old rules select.
+    fn changes_limits(&self) -> bool {
+        TableLimits::of(&self.before) != TableLimits::of(&self.spec.scope())
+    }
+
     /// Whether the change should wait for the `CREATE` or `RENAME` of a table that it copies again.
     fn is_ahead_of_stream(&self) -> bool {
         let scope = self.spec.scope();
         let [old, new] = [&self.before, &scope].map(JobScope::selector);
-        // The stream must not continue without a new mask.
-        if scope.selection().former != self.before.selection().former {
+        // The stream must not continue without a new mask or other new limits.
+        if self.changes_limits() || scope.selection().former != self.before.selection().former {
             return false;
         }
         let mapping = |rules: &TableSelector, name: &TableName| Some(rules.choice(name)?.mapping());
@@ -309,7 +314,7 @@ impl ScopeLookup {
         let begins_resync = self.before.begins_resync(&next, &known);
         // Under the old rule, a new table would get a topic that may be invalid or belong to another table.
         let has_topics = self.spec.sink.as_mysql().is_none();
-        if begins_resync || has_topics || self.before.has_masks() || next.has_masks() {
+        if begins_resync || has_topics || self.changes_limits() || self.before.has_masks() || next.has_masks() {
             // The change cannot wait for the stream to reach a new table, so the stream applies the new rule when it gets there.
             concerned.copied.retain(|name| {
                 known.contains(name)

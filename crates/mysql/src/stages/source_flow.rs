@@ -16,7 +16,7 @@ use peer_flow::patterns::compile_patterns;
 use peer_flow::source::{CopySeries, MinimalTables, Outgoing, QUEUE_ITEMS, ReaderSeries, Source, SourceJob, SourceWatches};
 use peer_replication::check::{GuardContext, circular};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::ids::ClusterId;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -43,6 +43,7 @@ use crate::source::binlog::reader::{BinlogReader, scope_on_server};
 use crate::source::binlog::router::Interest;
 use crate::source::binlog::scope::Scope;
 use crate::source::binlog::subscription::Subscription;
+use crate::source::clearance::Clearance;
 use crate::source::replica_set::ReplicaSet;
 use crate::source::session::{self, check_server};
 use crate::source::tables;
@@ -148,6 +149,8 @@ impl SourceStages<'_> {
         let scope = self.spec.scope();
         let next_scope = progress.next_scope.clone();
         let updated = self.spec.with_scope(next_scope.as_deref().unwrap_or(&scope));
+        compile_patterns(&updated.selection).await?;
+        let policy = credentials::source_policy(self.sources.connector(), &updated)?;
         let is_unaffected = |table: &&TableSchema| {
             let effect = next_scope.as_ref().and_then(|next| scope.effect(next, &table.name));
             effect.is_none_or(|effect| effect == ScopeEffect::Stays)
@@ -177,7 +180,8 @@ impl SourceStages<'_> {
         let source = self.sources.join(endpoint, &session, form);
         let heartbeats = self.watches.heartbeats.clone();
         let mut clock = JoinSet::new();
-        clock.spawn(source_watch::start(&mut session, Arc::clone(&source), self.spec.clone(), form, heartbeats).await?);
+        let limits = policy.secret().cloned();
+        clock.spawn(source_watch::start(&mut session, Arc::clone(&source), self.spec.clone(), limits, form, heartbeats).await?);
         session.close().await;
         drop(turn);
         for item in std::mem::take(&mut start.items) {
@@ -196,12 +200,25 @@ impl SourceStages<'_> {
             self.check_circular(&start.tables, &start.target_uuid).await?;
         }
         let mut scope = Scope::default();
+        let mut clearance = Clearance::new(policy);
+        let mut updates = self.next_scope.clone();
         let mut resumptions = self.resumption.clone();
         loop {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());
+            let mut session = session::connect(endpoint).await?;
+            check_server(session.address(), session.server_uuid(), &start.source_uuid)?;
+            clearance
+                .review(&mut session, &start.tables, &start.copy, start.position.gtids(), &start.hint)
+                .await?;
             tokio::select! {
-                failed = self.stream(&source, &start, scope.clone(), unfinished.clone()) => return failed,
+                Err(error) = self.stream(session, &source, &start, scope.clone(), &clearance, unfinished.clone()) => {
+                    return Err(without_withheld_values(error, &start, &clearance));
+                }
+                // The policy is fixed for a subscription, and this update may undo the pending one.
+                Ok(()) = updates.changed(), if next_scope.is_some() && !clearance.withheld().is_empty() => {
+                    return Err(FlowError::Ended("the job was updated"));
+                }
                 Err(error) = join_next(&mut clock) => return Err(error.into()),
                 Ok(()) = resumptions.changed() => {}
             }
@@ -209,6 +226,7 @@ impl SourceStages<'_> {
             let resumption = resumption.filter(|_| self.watches.view.borrow().is_over);
             let changed =
                 start.resume(resumption.ok_or_else(|| FlowError::out_of_order("a resumption", "a schema change before it"))?);
+            clearance.revoke(&changed);
             self.permit_tables(&start.tables, &start.catalog)?;
             self.watches.view.send_modify(|view| view.is_over = false);
             self.check_changed(&start, &scope, changed).await?;
@@ -284,9 +302,11 @@ impl SourceStages<'_> {
     /// Reads and merges the stream from `start` on. After a schema change, it stops reading and waits.
     async fn stream(
         &self,
+        session: Session,
         source: &SharedSource,
         start: &Start,
         scope: Scope,
+        clearance: &Clearance,
         unfinished: TransactionSet,
     ) -> Result<Infallible, FlowError> {
         let endpoint = &self.database();
@@ -296,10 +316,12 @@ impl SourceStages<'_> {
         let urgency = Urgency::default();
         urgency.set(start.copy.iter().any(|row| !row.is_done));
         if endpoint.ignores_binlog {
+            session.close().await;
             reading.spawn(read_changes(IdleSource::new(DUMP_HEARTBEAT), pump));
         } else {
+            let scope = scope.with_logged_names(clearance.logged_names().clone());
             reading.spawn(read_changes(
-                self.open_reader(source, start, scope, urgency.clone()).await?,
+                self.open_reader(session, source, start, scope, urgency.clone()).await?,
                 pump,
             ));
         }
@@ -312,7 +334,7 @@ impl SourceStages<'_> {
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).with_copy_spec(self.spec.source.snapshot);
         let merging = interleave_stage::run(InterleaveArgs {
             interleaver,
-            projector: Projector::new(endpoint.clone(), &start.tables)?,
+            projector: Projector::new(endpoint.clone(), &start.tables)?.with_clearance(clearance, &start.tables),
             held: HeldChunks::new(&start.tables, &start.copy, rand::random()),
             answers: self.watches.requests.answers.clone(),
             minimal: ImageMinimizer::new(&start.tables, self.minimal.clone()),
@@ -349,14 +371,13 @@ impl SourceStages<'_> {
 
     async fn open_reader(
         &self,
+        mut session: Session,
         source: &SharedSource,
         start: &Start,
         scope: Scope,
         urgency: Urgency,
     ) -> Result<BinlogReader, FlowError> {
         let endpoint = &self.database();
-        let mut session = session::connect(endpoint).await?;
-        check_server(session.address(), session.server_uuid(), &start.source_uuid)?;
         let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;
         session.close().await;
         let interest = Interest::Tables {
@@ -373,6 +394,14 @@ impl SourceStages<'_> {
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
         Ok(reader.for_sink(&self.spec.sink))
     }
+}
+
+/// Replaces a server's refusal during a copy while a table is withheld, because a forged filter can make the server quote any value.
+fn without_withheld_values(error: FlowError, start: &Start, clearance: &Clearance) -> FlowError {
+    let is_refusal = error.disposition() == Disposition::Fatal && error.database_error().and_then(Error::server_code).is_some();
+    let is_copying = start.copy.iter().any(|row| !row.is_done);
+    let withheld = clearance.withheld().values().next().filter(|_| is_refusal && is_copying);
+    withheld.map_or(error, |table| table.error().into())
 }
 
 /// Whether the job could not continue from its position without an operator.

@@ -6,9 +6,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use peer_flow::source::SourceHeartbeat;
-use peer_replication::diagnostic::Action;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
+use peer_replication::scope::SecretLimits;
 use peer_replication::stream::PositionForm;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ pub(super) async fn start(
     session: &mut Session,
     source: Arc<SharedSource>,
     spec: JobSpec,
+    limits: Option<SecretLimits>,
     form: PositionForm,
     out: watch::Sender<SourceHeartbeat>,
 ) -> Result<impl Future<Output = Result<Infallible, Error>> + use<>, Error> {
@@ -38,7 +40,11 @@ pub(super) async fn start(
             let poll = source.poll_after(polled_at).await?;
             polled_at = poll.began_at;
             if let Some(coverage) = &poll.coverage {
-                credentials::permit(source.dumps().database().connector(), &spec, Task::Source)?;
+                let connector = source.dumps().database().connector();
+                credentials::permit(connector, &spec, Task::Source)?;
+                if credentials::secret_limits(connector, &spec)? != limits {
+                    return Err(limits_changed());
+                }
                 coverage.require(&spec)?;
             }
             if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {
@@ -47,6 +53,15 @@ pub(super) async fn start(
             out.send_replace(poll.heartbeat.clone());
         }
     })
+}
+
+fn limits_changed() -> Error {
+    Error::Waiting(Box::new(Diagnostic::stating(
+        ErrorCode::StreamEnded,
+        "stream",
+        "the limits of the source's secret have changed",
+        Action::nothing("The stream is opened again with the new limits."),
+    )))
 }
 
 fn moved_backwards(spec: &JobSpec) -> Error {

@@ -10,6 +10,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use peer_replication::ddl::mask_guard;
+use peer_replication::diagnostic::ErrorCode;
+use peer_replication::scope::SourcePolicy;
 use peer_replication::verify::outline::TableOutline;
 use peer_replication::verify::{RowsRequest, RowsResponse, TableSummary};
 use peer_schema::table::TableSchema;
@@ -21,6 +23,7 @@ use crate::error::Error;
 use crate::schema::inspect;
 use crate::source::binlog::positions;
 use crate::source::chunks::chunk_reader::ChunkReader;
+use crate::source::clearance;
 use crate::verify::row_digest::RowDigester;
 
 /// How long an idle connection is kept. This covers the gap between two requests, while the target is checked against the
@@ -75,6 +78,37 @@ impl PooledDigester {
 }
 
 impl DigesterPool {
+    /// Checks the definitions with which another peer asks for the source's rows.
+    ///
+    /// # Errors
+    /// The answer could reveal more than the policy allows, or the source cannot be queried.
+    pub async fn require_clearance(
+        &self,
+        source: &Database,
+        policy: &SourcePolicy,
+        table: &TableSchema,
+        rows: &RowsRequest,
+    ) -> Result<(), Error> {
+        let tables = match rows {
+            RowsRequest::Outline | RowsRequest::KeyOrder => return Ok(()),
+            RowsRequest::Summaries(tables) => &tables[..],
+            _ => std::slice::from_ref(table),
+        };
+        let mut lent = self.acquire(source, table).await?;
+        for table in tables {
+            if let Some(withheld) = clearance::examine(lent.digester.session(), policy, table, true).await? {
+                let mut fault = withheld.error().diagnostic();
+                if fault.code == ErrorCode::UntrustedDefinition {
+                    fault.fix =
+                        "repeat the command when the job has applied its last update and the source's schema changes".into();
+                }
+                return Err(Error::refused(fault));
+            }
+        }
+        self.release(lent);
+        Ok(())
+    }
+
     /// Answers a request about a table in the given database.
     ///
     /// # Errors

@@ -3,6 +3,8 @@
 //!
 //! The source task calls this before it sends a new definition, so no row is read under a definition that was refused.
 
+use std::fmt::Display;
+
 use itertools::Itertools;
 use peer_schema::definition::{ChangeIntent, TableDefinition};
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
@@ -12,10 +14,11 @@ use peer_schema::table::{Column, TableSchema};
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic};
 use crate::scope::pattern::NamePattern;
+use crate::scope::rule::TableRule;
 use crate::scope::selection::blame_former_masks;
 use crate::scope::selector::TableSelector;
 use crate::scope::table_map::with_map;
-use crate::stream::schema_change::{Ddl, DdlStep};
+use crate::stream::schema_change::{Ddl, DdlKind, DdlResolution, DdlStep};
 use crate::stream::scope_change::ScopeChange;
 
 /// Checks a resolved schema change. `tables` are the job's tables before it.
@@ -52,7 +55,9 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
                     check_altered(before, &after, &ddl.intent, matches!(step, DdlStep::Swap { .. }))?;
                 }
             }
-            DdlStep::Create { .. } => mapped()?.map_or(Ok(()), |new| check_new(&new, tables, wanted))?,
+            DdlStep::Create { .. } => mapped()?.map_or(Ok(()), |new| check_new(&new, wanted))?,
+            // A partition was exchanged with a table outside the job, which has the same columns.
+            DdlStep::Recopy { table } => known(table).map_or(Ok(()), |table| check_new(table, wanted))?,
             DdlStep::Exchange { table, with, .. } => {
                 if let Some((one, other)) = known(table).zip(known(with)) {
                     check_replaced(one, other)?;
@@ -72,8 +77,11 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
                 for before in former.chain([table]).filter_map(known) {
                     check_replaced(before, &by.table)?;
                 }
+                if imports_table(ddl) && known(table).is_none_or(|known| known.transforms().mask.is_empty()) {
+                    check_imported(&by.table, wanted)?;
+                }
                 if known(table).is_none() {
-                    check_new(&by.table, tables, wanted)?;
+                    check_new(&by.table, wanted)?;
                 }
             }
             _ => {}
@@ -105,7 +113,12 @@ pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: 
         match known {
             // The change may end the table's former masks.
             Some(known) => check_replaced(with_map(known.clone(), &after, &[]).as_ref().unwrap_or(known), new)?,
-            None => check_new(new, tables, &after)?,
+            None => {
+                if !is_named(new, &after) && new.transforms().mask.is_empty() {
+                    check_imported(new, &after).map_err(require_rule)?;
+                }
+                check_new(new, &after)?;
+            }
         }
     }
     Ok(())
@@ -159,7 +172,7 @@ fn has_same_order(table: &TableSchema, other: &TableDefinition) -> bool {
 /// Same as `check_ddl`.
 pub(crate) fn check_remapped(before: &TableSchema, after: &TableSchema) -> Result<(), Diagnostic> {
     let exposed = clear_columns(after).find(|column| before.transforms().mask_of(&column.name).is_some());
-    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+    exposed.map_or(Ok(()), |column| Err(exposure(&before.name, after, column)))
 }
 
 /// Checks that the columns that a query has read by name still are the job's columns. `live` is the source's definition after the query.
@@ -179,40 +192,6 @@ pub fn check_read(table: &TableSchema, live: &TableDefinition) -> Result<(), Dia
     ))
 }
 
-/// Checks a definition that another peer has sent with a request to read the table.
-///
-/// # Errors
-/// The table lacks one of the masks that the job has for it.
-pub fn check_request(table: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
-    if wanted.selection.rules.iter().all(|rule| rule.transforms.mask.is_empty()) {
-        return Ok(());
-    }
-    let left_out = table.map.as_ref().map_or(&[][..], |map| &map.left_out);
-    let expected = with_map(table.clone(), wanted, left_out).ok();
-    let shown = |table: &TableSchema| {
-        let map = table.map.as_ref().filter(|_| !table.transforms().mask.is_empty());
-        map.map(|map| (map.columns.clone(), map.filter.clone(), map.transforms.clone()))
-    };
-    // The source may fold the name to that of a table with masks.
-    let masks = |name: &TableName| {
-        wanted
-            .choice(name)
-            .and_then(|chosen| chosen.rule)
-            .map(|rule| rule.transforms.mask)
-    };
-    let is_alias = masks(&table.name.folded()).is_some_and(|own| !own.is_empty()) && table.transforms().mask.is_empty();
-    if wanted.choice(&table.name).is_some() && !is_alias && expected.is_some_and(|expected| shown(&expected) == shown(table)) {
-        return Ok(());
-    }
-    Err(Diagnostic::new(
-        ErrorCode::MaskAtRisk,
-        format!("table {}", table.name),
-        "a request to read the table without the masks that the job has now",
-        "the job's current masks",
-        "wait until the running job has applied its last update, then repeat the command",
-    ))
-}
-
 fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeIntent, is_by_tool: bool) -> Result<(), Diagnostic> {
     let masked = &before.transforms().mask;
     // A tool copies the rows itself, so the log does not show which column received those of a column that it has changed.
@@ -222,7 +201,7 @@ fn check_altered(before: &TableSchema, after: &TableSchema, intent: &ChangeInten
         None => is_moved,
     };
     let exposed = clear_columns(after).find(is_exposed);
-    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+    exposed.map_or(Ok(()), |column| Err(exposure(&before.name, after, column)))
 }
 
 /// Without the statement, a clear column is known to be harmless only if it was clear before, and has kept its order.
@@ -240,20 +219,53 @@ fn check_replaced(before: &TableSchema, after: &TableSchema) -> Result<(), Diagn
         old[at].is_none_or(|own| earlier.any(|other| *other > own) || later.any(|other| *other < own))
     };
     let exposed = clear_columns(after).find(is_exposed);
-    exposed.map_or(Ok(()), |column| Err(exposure(before, after, column)))
+    exposed.map_or(Ok(()), |column| Err(exposure(&before.name, after, column)))
 }
 
 /// A table that joins a running job with all the masked columns of another table may be that table, or a copy of it. It is sent only if
 /// a rule names it.
-fn check_new(new: &TableSchema, tables: &[TableSchema], wanted: &TableSelector) -> Result<(), Diagnostic> {
-    if is_named(new, wanted) {
+fn check_new(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
+    let is_similar = |rule: &&TableRule| (rule.transforms.mask.keys()).all(|name| new.definition.column(name).is_some());
+    for rule in masking_rules(wanted).filter(is_similar).filter(|_| !is_named(new, wanted)) {
+        if let Some(column) = clear_columns(new).find(|column| rule.transforms.mask_of(&column.name).is_some()) {
+            return Err(require_rule(exposure(&rule.which, new, column)));
+        }
+    }
+    Ok(())
+}
+
+/// A table whose history the job has not seen may be any masked table, with any names for its columns. It is sent only if its rule
+/// lists the columns.
+fn check_imported(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagnostic> {
+    let rule = wanted.choice(&new.name).and_then(|chosen| chosen.rule);
+    if masking_rules(wanted).next().is_none() || rule.is_some_and(|rule| !rule.columns.is_empty()) {
         return Ok(());
     }
-    let is_similar = |known: &&TableSchema| (known.transforms().mask.keys()).all(|name| new.definition.column(name).is_some());
-    let masked = tables.iter().filter(|known| !known.transforms().mask.is_empty());
-    masked
-        .filter(is_similar)
-        .try_for_each(|known| check_remapped(known, new).map_err(require_rule))
+    Err(Diagnostic::new(
+        ErrorCode::MaskAtRisk,
+        format!("table {}", new.name),
+        "a table from outside the job, which may be a masked table under another name",
+        "masked values only in masked columns",
+        Action::edit_job(
+            "in a [[tables]] entry that names the table and precedes any pattern, list the columns that may be sent in `columns`",
+        ),
+    ))
+}
+
+/// Whether a statement renames a table from outside the job into it. A table that only moves to another rule is also dropped.
+fn imports_table(ddl: &Ddl) -> bool {
+    let replaced = ddl.steps.iter().filter(|step| matches!(step, DdlStep::Replace { .. }));
+    let dropped = ddl.steps.iter().filter(|step| matches!(step, DdlStep::Drop { .. }));
+    ddl.kind == DdlKind::RenameTable
+        && !matches!(ddl.resolution, Some(DdlResolution::Unknown(_)))
+        && replaced.count() > dropped.count()
+}
+
+/// Returns the current and former rules that have masks, whether or not the job still has their tables.
+fn masking_rules(wanted: &TableSelector) -> impl Iterator<Item = &TableRule> {
+    let former = wanted.selection.former.iter().flat_map(|former| &former.selection.rules);
+    let rules = wanted.selection.rules.iter().chain(former);
+    rules.filter(|rule| !rule.transforms.mask.is_empty())
 }
 
 /// Whether the table's rule has its exact name, so that an operator has decided what is sent.
@@ -276,13 +288,13 @@ fn clear_columns(table: &TableSchema) -> impl Iterator<Item = &Column> {
     table.columns.iter().filter(is_clear)
 }
 
-fn exposure(before: &TableSchema, after: &TableSchema, column: &Column) -> Diagnostic {
+fn exposure(origin: &impl Display, after: &TableSchema, column: &Column) -> Diagnostic {
     Diagnostic::new(
         ErrorCode::MaskAtRisk,
         format!("table {}", after.name),
         format!(
-            "column `{}` has no mask, but may now hold the values of a masked column of {}",
-            column.name, before.name
+            "column `{}` has no mask, but may now hold the values of a masked column of {origin}",
+            column.name
         ),
         "masked values only in masked columns",
         Action::edit_job("in the table's [[tables]] entry, mask the column, or list the columns that may be sent in `columns`"),

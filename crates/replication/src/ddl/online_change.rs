@@ -79,20 +79,21 @@ pub(crate) fn abandoned(statement: &DdlStatement, at: &DdlPosition<'_>) -> Vec<D
 
 fn created(ghost: &TableName, body: &TableBody, at: &DdlPosition<'_>) -> Option<CatalogChange> {
     let is_known = |table: &TableName| (at.role)(table) == TableRole::Known;
-    let original = originals(&ghost.table)
-        .map(|table| TableName::new(&ghost.schema, table))
-        .find(is_known)?;
     let like = match body {
         TableBody::Columns => None,
         TableBody::Like(model) if is_known(model) => Some(model.clone()),
         _ => return None,
     };
+    let is_gh_ost = contains(at.text, GH_OST_COMMENT);
+    let mut by_name = originals(&ghost.table).map(|table| TableName::new(&ghost.schema, table));
+    // With `--force-table-names`, the ghost table's name is unrelated to the original's.
+    let original = like.clone().filter(|_| is_gh_ost).or_else(|| by_name.find(is_known))?;
     let is_new = (at.role)(ghost) == TableRole::Outside && at.catalog.ghost(ghost).is_none();
     is_new.then(|| CatalogChange::GhostCreated {
         ghost: ghost.clone(),
         original,
         like,
-        tool: contains(at.text, GH_OST_COMMENT).then_some(OnlineTool::GhOst),
+        tool: is_gh_ost.then_some(OnlineTool::GhOst),
     })
 }
 

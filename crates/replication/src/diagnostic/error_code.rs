@@ -80,6 +80,9 @@ error_codes! {
     InvalidTransform = 1125,
     MaskAtRisk = 1126,
     MaskKeyUnusable = 1127,
+    SecretLimitsExceeded = 1128,
+    UntrustedDefinition = 1129,
+    ColumnNamesNotLogged = 1130,
 
     // Transport
     ClusterKeyMismatch = 1201,

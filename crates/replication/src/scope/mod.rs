@@ -3,6 +3,7 @@
 pub(crate) mod allowed_schemas;
 pub(crate) mod fan_in;
 pub(crate) mod job_scope;
+pub(crate) mod limits;
 mod masking;
 pub(crate) mod matcher;
 mod name_regex;
@@ -14,11 +15,13 @@ pub(crate) mod protected_schemas;
 pub(crate) mod rule;
 pub mod selection;
 pub(crate) mod selector;
+mod source_policy;
 pub(crate) mod table_map;
 
 pub use allowed_schemas::AllowedSchemas;
 pub use fan_in::{ORIGIN_FIX, RowSubset, may_collide, separate_origins};
 pub use job_scope::{ALL_TABLES, JobScope, LOST_PROGRESS, NEW_POSITION, RestartPermission, ScopeEffect};
+pub use limits::TableLimits;
 pub use masking::MaskKeys;
 pub use name_regex::NameRegex;
 pub use online_tool::{is_helper_table, is_tool_trigger};
@@ -27,4 +30,5 @@ pub use projection::{Projection, ProjectionError};
 pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema, trial_schema};
 pub use rule::{SelectedTable, TableRule};
 pub use selector::{RowMapping, TableSelector};
+pub use source_policy::{SecretLimits, SendableRows, SourcePolicy, untrusted_definition};
 pub use table_map::{map_of, with_map};

@@ -3,10 +3,10 @@
 //! Used by `scope::selection`: a rule with a pattern does not select these tables. The job handles the change when the
 //! tool performs its final rename.
 
-/// Whether the name is that of a helper table: gh-ost's `_t_gho`, `_t_ghc` or `_t_del`, or pt-online-schema-change's `_t_new` or
+/// Whether the name is that of a helper table: gh-ost's `_t_gho`, `_t_ghc`, `_t_ghk` or `_t_del`, or pt-online-schema-change's `_t_new` or
 /// `_t_old`. The latter tool prepends more underscores if a name is taken. Source: the tools' documentation.
 pub fn is_helper_table(table: &str) -> bool {
-    let endings = ["_gho", "_ghc", "_del", "_new", "_old"];
+    let endings = ["_gho", "_ghc", "_ghk", "_del", "_new", "_old"];
     let base = endings.iter().find_map(|ending| table.strip_suffix(ending));
     base.and_then(|base| base.strip_prefix('_'))
         .is_some_and(|base| !base.trim_start_matches('_').is_empty())
@@ -32,6 +32,7 @@ mod tests {
         for name in [
             "_t_gho",
             "_t_ghc",
+            "_t_ghk",
             "_t_del",
             "_t_20261121093000_del",
             "_t_new",

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::grants::literal_prefix;
 use crate::job::spec::{JobSpec, Task};
 use crate::scope::allowed_schemas::AllowedSchemas;
+use crate::scope::limits::TableLimits;
 use crate::scope::pattern::NamePattern;
 use crate::scope::selection::rules_of;
 
@@ -51,6 +52,8 @@ impl FromStr for SecretUse {
 pub struct SecretPolicy {
     uses: BTreeSet<SecretUse>,
     schemas: AllowedSchemas,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limits: Option<TableLimits>,
 }
 
 /// By default, a secret may be used only for reading.
@@ -66,7 +69,21 @@ impl SecretPolicy {
         if uses.is_empty() {
             uses.insert(SecretUse::Read);
         }
-        Self { uses, schemas }
+        Self {
+            uses,
+            schemas,
+            limits: None,
+        }
+    }
+
+    #[must_use]
+    pub fn with_limits(self, limits: Option<TableLimits>) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Returns what a source task may send; `None` if that is everything in the allowed schemas.
+    pub fn limits(&self) -> Option<&TableLimits> {
+        self.limits.as_ref()
     }
 
     pub fn uses(&self) -> &BTreeSet<SecretUse> {
@@ -100,6 +117,11 @@ impl SecretPolicy {
 impl fmt::Display for SecretPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let uses: Vec<_> = self.uses.iter().map(ToString::to_string).collect();
-        write!(f, "{} on {}", uses.join(", "), self.schemas)
+        let limited = if self.limits.is_some() {
+            ", within its table limits"
+        } else {
+            ""
+        };
+        write!(f, "{} on {}{limited}", uses.join(", "), self.schemas)
     }
 }

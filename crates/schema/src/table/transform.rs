@@ -110,6 +110,23 @@ pub enum Mask {
     },
 }
 
+impl Mask {
+    /// Whether the result is independent of the real value.
+    pub fn is_constant(&self) -> bool {
+        matches!(self, Self::Null | Self::Value(_))
+    }
+
+    /// A constant hides the most, then a hash, and then `keep_last` with the fewest characters.
+    pub fn hides_as_much_as(&self, other: &Self) -> bool {
+        let revealed = |mask: &Self| match mask {
+            Self::Null | Self::Value(_) => 0,
+            Self::Hash { .. } => 1,
+            Self::KeepLast(count) => 2 + u32::from(*count),
+        };
+        revealed(self) <= revealed(other)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
@@ -221,11 +238,11 @@ impl Transforms {
     }
 }
 
-/// Returns the masks of both. For a column in both, `preferred` applies, unless the other mask reveals nothing.
+/// Returns the masks of both. For a column in both, `preferred` applies, unless the other mask reveals less or nothing.
 pub fn combined_masks(mut preferred: BTreeMap<String, Mask>, others: BTreeMap<String, Mask>) -> BTreeMap<String, Mask> {
     for (name, mask) in others {
         match preferred.iter_mut().find(|(own, _)| is_same_name(own, &name)) {
-            Some((_, own)) if matches!(mask, Mask::Null | Mask::Value(_)) => *own = mask,
+            Some((_, own)) if mask.is_constant() || !own.hides_as_much_as(&mask) => *own = mask,
             Some(_) => {}
             None => drop(preferred.insert(name, mask)),
         }

@@ -310,6 +310,11 @@ impl Assembler {
         match self.maps.register(&self.scope, of, body) {
             Ok(()) => Ok(None),
             Err(MapError::Damaged(error)) => Err(self.corrupt(error)),
+            Err(error @ MapError::Unnamed(_)) => Err(self.refused(
+                error.to_string(),
+                "column names, because the source's secret limits the table's columns or rows",
+                self.scope.flavor.advice("binlog_row_metadata", "'FULL'").then(Remedy::Resync),
+            )),
             Err(MapError::Mismatch { .. }) if self.is_observing => {
                 self.maps.ignore(table_id(body).map_err(|error| self.corrupt(error))?);
                 Ok(None)

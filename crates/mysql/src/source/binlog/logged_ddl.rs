@@ -1,13 +1,16 @@
 //! Lists the statements that may have changed a table's definition between two points in the source's binlog.
 
+use std::collections::BTreeMap;
+
 use peer_replication::ddl::{ReplicatedNames, TableImpact};
-use peer_replication::stream::{BinlogPosition, is_at_or_after};
+use peer_replication::stream::{BinlogPosition, TransactionSet, is_at_or_after};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::event::Verb;
-use crate::source::binlog::listing::{EventListing, LoggedEvent};
+use crate::source::binlog::listing::{EventListing, LoggedEvent, files, last_file_within};
+use crate::source::binlog::positions::binlog_end;
 
 /// Maximum total size of the collected statements, so that a server cannot exhaust a peer's memory.
 const STATEMENTS_BYTES_MAX: usize = 64 << 20;
@@ -50,6 +53,54 @@ impl LoggedDdl {
             text: text.to_vec(),
         })
     }
+}
+
+/// Returns the position of the last statement that may have changed each table. A table may be absent if that statement is in
+/// `executed`. `hint` is the probable position of `executed`, and only shortens the search.
+pub(crate) async fn last_changes(
+    session: &mut Session,
+    tables: &[TableName],
+    executed: &TransactionSet,
+    hint: &BinlogPosition,
+) -> Result<BTreeMap<TableName, BinlogPosition>, Error> {
+    if tables.is_empty() || session.ignores_binlog() {
+        return Ok(BTreeMap::new());
+    }
+    let changes = last_changes_from(session, tables, EventListing::from(hint.clone())).await?;
+    if changes.len() == tables.len() {
+        return Ok(changes);
+    }
+    let start = match last_file_within(session, executed).await {
+        // The stream begins in the relay log.
+        Err(error @ Error::Lost { .. }) => EventListing::for_file(&files(session).await?.first().ok_or(error)?.0),
+        start => EventListing::from(start?),
+    };
+    last_changes_from(session, tables, start).await
+}
+
+async fn last_changes_from(
+    session: &mut Session,
+    tables: &[TableName],
+    mut listing: EventListing,
+) -> Result<BTreeMap<TableName, BinlogPosition>, Error> {
+    let end = binlog_end(session).await?;
+    let mut changes = BTreeMap::new();
+    while !listing.has_reached(&end)
+        && let Some(events) = listing.next_page_towards(session, &end).await?
+    {
+        for event in events {
+            let Some(statement) = event.statement().and_then(LoggedDdl::read) else {
+                continue;
+            };
+            let position = BinlogPosition {
+                file: listing.file().to_owned(),
+                offset: event.offset,
+            };
+            let changed = tables.iter().filter(|table| statement.may_change([*table]));
+            changes.extend(changed.map(|table| (table.clone(), position.clone())));
+        }
+    }
+    Ok(changes)
 }
 
 /// Returns the statements from `start` up to at least `end`. `None` means that any definition may have changed: the server cannot show

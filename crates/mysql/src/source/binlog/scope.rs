@@ -5,7 +5,7 @@
 //! lowercase (`lower_case_table_names`).
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::slice;
 use std::sync::Arc;
 
@@ -53,6 +53,15 @@ pub struct Scope {
     pub(super) is_for_database: bool,
     catalog: Catalog,
     ghost_rows: GhostRows,
+    logged_names: BTreeMap<TableName, LoggedNames>,
+}
+
+/// How the column names in a table map authenticate the definition of a table that is sent only in part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoggedNames {
+    /// They must match if the server logs them.
+    Compared,
+    Required,
 }
 
 #[derive(Debug)]
@@ -217,6 +226,15 @@ impl Scope {
             has_explicit_timestamps,
             ..self
         }
+    }
+
+    #[must_use]
+    pub(crate) fn with_logged_names(self, logged_names: BTreeMap<TableName, LoggedNames>) -> Self {
+        Self { logged_names, ..self }
+    }
+
+    pub(super) fn logged_names(&self, table: &TableName) -> Option<LoggedNames> {
+        self.logged_names.get(table).copied()
     }
 
     /// Sets whether the sink is a database.

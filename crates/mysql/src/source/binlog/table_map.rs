@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use peer_replication::stream::TransactionId;
 use peer_schema::definition::ForeignKey;
-use peer_schema::sql::name::TableName;
+use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::{ColumnKind, Storage, TableSchema};
 
 use crate::source::binlog::byte_cursor::ByteCursor;
 use crate::source::binlog::event::{CorruptEvent, kind};
 use crate::source::binlog::origin_mark;
-use crate::source::binlog::scope::{HIDDEN_COLUMN, Scope, ScopeTable};
+use crate::source::binlog::scope::{HIDDEN_COLUMN, LoggedNames, Scope, ScopeTable};
 
 /// Maximum cached maps before the cache is cleared. The server resends the maps with each statement, so clearing the cache only
 /// means validating them again.
@@ -27,6 +27,8 @@ pub(super) const STATEMENT_MAPS_MAX: usize = 16 * MAPS_MAX;
 pub(crate) enum MapError {
     #[error(transparent)]
     Damaged(#[from] CorruptEvent),
+    #[error("{0}: a row event without column names")]
+    Unnamed(TableName),
     #[error("{object}: found {found}, expected {expected}")]
     Mismatch {
         object: String,
@@ -120,6 +122,11 @@ impl TableMaps {
             // table map does not match the definition, the transaction must therefore have ended before the definition was read.
             let may_end_later = of.is_some_and(|(_, may_wait)| may_wait);
             let table = table.filter(|table| may_end_later && check(&table.schema, &map).is_ok());
+            let table = match table.as_ref().map(|table| check_names(scope, &table.schema, &map)) {
+                Some(Err(MapError::Mismatch { .. })) => None,
+                Some(Err(error)) => return Err(error),
+                Some(Ok(())) | None => table,
+            };
             let body = Box::default();
             self.known.insert(
                 id,
@@ -133,6 +140,7 @@ impl TableMaps {
         }
         if let Some(table) = &table {
             check(&table.schema, &map)?;
+            check_names(scope, &table.schema, &map)?;
         }
         self.known.insert(
             id,
@@ -195,6 +203,8 @@ struct TableMapEvent<'a> {
 
 /// Type of the optional metadata field that has one bit per numeric column. The bit is set if the column is UNSIGNED.
 const SIGNEDNESS: usize = 1;
+/// Type of the optional metadata field that has the name of each column, after its length.
+const COLUMN_NAMES: usize = 4;
 
 impl<'a> TableMapEvent<'a> {
     /// Whether a numeric column is UNSIGNED. `numeric_at` is the column's index, counting only numeric columns. Returns `None` if
@@ -301,6 +311,28 @@ fn check(table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
                 let word = |unsigned: bool| if unsigned { "UNSIGNED" } else { "signed" }.to_owned();
                 return mismatch(format!("{}.{}", table.name, column.name), word(found), word(*unsigned));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the names of the columns, if the scope asks for that. Types alone do not show that two names were exchanged.
+fn check_names(scope: &Scope, table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
+    let mut names = match (scope.logged_names(&table.name), map.optional[COLUMN_NAMES]) {
+        (None, _) | (Some(LoggedNames::Compared), None) => return Ok(()),
+        (Some(LoggedNames::Required), None) => return Err(MapError::Unnamed(table.name.clone())),
+        (Some(_), Some(names)) => ByteCursor::new(names),
+    };
+    // Unlike `table.columns`, the definition lacks the columns that exist only in the binary log.
+    for column in &table.definition.columns {
+        let logged = names.packed().and_then(|length| names.take(length));
+        let logged = String::from_utf8_lossy(logged.ok_or(CorruptEvent("table map column names"))?);
+        if !is_same_name(&logged, &column.name) {
+            return Err(MapError::Mismatch {
+                object: table.name.to_string(),
+                found: format!("column `{logged}`"),
+                expected: format!("column `{}`", column.name),
+            });
         }
     }
     Ok(())

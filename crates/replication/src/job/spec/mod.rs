@@ -124,6 +124,11 @@ impl JobSpec {
         JobScope::new(self.tables.clone(), self.selection.clone(), self.resyncs.clone())
     }
 
+    /// Whether the source task sends the original statements of row changes.
+    pub fn publishes_statements(&self) -> bool {
+        matches!(&self.sink.kind, SinkSpec::Kafka(sink) if sink.records.wants_query())
+    }
+
     /// Returns this job as it starts again on a target that has its tables, but has lost its progress.
     pub fn for_recovery(&self) -> Self {
         let mut spec = self.with_copy();

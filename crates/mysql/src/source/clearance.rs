@@ -1,0 +1,165 @@
+//! Applies the [`SourcePolicy`] to table definitions from another site, with evidence from the source server
+//! (docs/decisions/0018-source-policy.md).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools;
+use peer_replication::diagnostic::Diagnostic;
+use peer_replication::scope::{SendableRows, SourcePolicy, untrusted_definition};
+use peer_replication::stream::{BinlogPosition, CopyRow, TransactionSet, is_at_or_after};
+use peer_schema::quote;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
+
+use crate::error::Error;
+use crate::schema::inspect;
+use crate::session::Session;
+use crate::source::binlog::logged_ddl;
+use crate::source::binlog::scope::LoggedNames;
+
+/// A table whose copied rows, and possibly whose changes, must not be sent.
+#[derive(Clone, Debug)]
+pub(crate) struct Withheld {
+    fault: Diagnostic,
+    sendable: SendableRows,
+    /// The position of the table's last schema change, if it was searched for and found.
+    changed_at: Option<BinlogPosition>,
+}
+
+impl Withheld {
+    fn new(fault: Diagnostic, sendable: SendableRows) -> Self {
+        Self {
+            fault,
+            sendable,
+            changed_at: None,
+        }
+    }
+
+    pub(crate) fn error(&self) -> Error {
+        Error::refused(self.fault.clone())
+    }
+
+    pub(crate) fn allows_event_at(&self, position: &BinlogPosition) -> bool {
+        self.sendable == SendableRows::Events || self.changed_at.as_ref().is_some_and(|end| is_at_or_after(end, position))
+    }
+}
+
+/// What one subscription may send of each table.
+#[derive(Debug)]
+pub(crate) struct Clearance {
+    policy: SourcePolicy,
+    /// Whether each cleared table was also examined for queries.
+    cleared: BTreeMap<TableName, bool>,
+    withheld: BTreeMap<TableName, Withheld>,
+    logged_names: BTreeMap<TableName, LoggedNames>,
+}
+
+impl Clearance {
+    pub(crate) fn new(policy: SourcePolicy) -> Self {
+        Self {
+            policy,
+            cleared: BTreeMap::new(),
+            withheld: BTreeMap::new(),
+            logged_names: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn withheld(&self) -> &BTreeMap<TableName, Withheld> {
+        &self.withheld
+    }
+
+    pub(crate) fn logged_names(&self) -> &BTreeMap<TableName, LoggedNames> {
+        &self.logged_names
+    }
+
+    /// Makes the next `review` examine these tables again.
+    pub(crate) fn revoke(&mut self, changed: &[TableSchema]) {
+        for table in changed {
+            self.cleared.remove(&table.name);
+        }
+    }
+
+    /// Examines the tables that are not cleared yet. The stream continues after `executed`, which is probably at `hint`.
+    pub(crate) async fn review(
+        &mut self,
+        session: &mut Session,
+        tables: &[TableSchema],
+        copy: &[CopyRow],
+        executed: &TransactionSet,
+        hint: &BinlogPosition,
+    ) -> Result<(), Error> {
+        if let Some(name) = tables.iter().map(|table| &table.name).duplicates().next() {
+            return Err(Error::refused(untrusted_definition(name, "the name of another definition")));
+        }
+        self.withheld.clear();
+        let queried: BTreeSet<&TableName> = copy.iter().filter(|row| !row.is_done).map(|row| &row.table).collect();
+        for table in tables {
+            let name = &table.name;
+            // A cascade during the copy can restart the copy of a child table.
+            let is_queried = queried.contains(name) || !queried.is_empty() && !table.cascades.is_empty();
+            if self.cleared.get(name).is_some_and(|for_queries| *for_queries || !is_queried) {
+                continue;
+            }
+            if self.policy.secret().is_some_and(|secret| secret.needs_logged_names(name)) {
+                self.logged_names.insert(name.clone(), LoggedNames::Required);
+            } else if self.policy.is_partial(name) {
+                self.logged_names.insert(name.clone(), LoggedNames::Compared);
+            }
+
+            if let Some(withheld) = examine(session, &self.policy, table, is_queried).await? {
+                self.withheld.insert(name.clone(), withheld);
+            } else {
+                self.cleared.insert(name.clone(), is_queried);
+            }
+        }
+        let outdated = self
+            .withheld
+            .iter()
+            .filter(|(_, withheld)| withheld.sendable == SendableRows::EarlierEvents);
+        let outdated: Vec<TableName> = outdated.map(|(name, _)| name.clone()).collect();
+        let mut changes = logged_ddl::last_changes(session, &outdated, executed, hint).await?;
+        for (name, withheld) in &mut self.withheld {
+            withheld.changed_at = changes.remove(name);
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if all rows of the table may be sent. `is_queried` is false if they come only from the binary log.
+pub(crate) async fn examine(
+    session: &mut Session,
+    policy: &SourcePolicy,
+    table: &TableSchema,
+    is_queried: bool,
+) -> Result<Option<Withheld>, Error> {
+    let name = &table.name;
+    if let Err(fault) = policy.check(table) {
+        return Ok(Some(Withheld::new(fault, SendableRows::None)));
+    }
+    if policy.is_partial(name) {
+        let actual = match inspect::definition(session, name).await {
+            Err(Error::Unsuitable(_)) => None,
+            actual => actual?.map(|definition| TableSchema::defined(name.clone(), definition)),
+        };
+        let sendable = policy.sendable_rows(table, actual.as_ref());
+        if sendable != SendableRows::All {
+            let fault = untrusted_definition(name, "other columns than the source has");
+            return Ok(Some(Withheld::new(fault, sendable)));
+        }
+    }
+    if is_queried && policy.may_be_alias(table) && is_alias(session, name).await? {
+        let fault = untrusted_definition(name, "the name of a view or of another table");
+        return Ok(Some(Withheld::new(fault, SendableRows::Events)));
+    }
+    Ok(None)
+}
+
+/// Whether the server resolves the name to a view, or to a table with another spelling.
+async fn is_alias(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT @@lower_case_table_names = 1, EXISTS (SELECT 1 FROM information_schema.TABLES WHERE {} AND TABLE_TYPE LIKE '%VIEW')",
+        quote::table_condition(name)
+    );
+    let answer: Option<(bool, bool)> = session.first(sql).await?;
+    Ok(answer.is_none_or(|(stores_lowercase, is_view)| is_view || stores_lowercase && *name != name.folded()))
+}

@@ -1,0 +1,353 @@
+//! The most that may leave the source's site: tables, columns, rows and masks (docs/decisions/0018-source-policy.md).
+//!
+//! A job's rules imply such limits, and a secret can have its own. `scope::source_policy` enforces both.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use peer_schema::filter::parse::parse;
+use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::table::{Column, Mask, TableSchema, is_computable};
+use serde::{Deserialize, Serialize};
+
+use crate::scope::job_scope::JobScope;
+use crate::scope::pattern::{NamePattern, TablePattern};
+use crate::scope::rule::TableRule;
+use crate::scope::selection::{SYSTEM_SCHEMAS, needs_exact_name, rules_of};
+
+/// As in a job, the first entry that matches a table applies. Unlike in a job, an empty list allows no table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableLimits {
+    tables: Vec<TableLimit>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    exclude: Vec<TablePattern>,
+}
+
+/// The keys of a `[[tables]]` entry that determine what it reveals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TableLimit {
+    schema: NamePattern,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    table: Option<NamePattern>,
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    filter: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    columns: Vec<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    mask: BTreeMap<String, Mask>,
+}
+
+impl TableLimits {
+    /// Returns the limits that allow exactly what the scope's rules send.
+    pub fn of(scope: &JobScope) -> Self {
+        Self {
+            tables: rules_of(scope.tables(), scope.selection())
+                .iter()
+                .map(TableLimit::of)
+                .collect(),
+            exclude: scope.selection().excludes.clone(),
+        }
+    }
+
+    /// Whether the source could rename a masked table or column to an unused name that is allowed without a mask.
+    pub fn allows_unused_names(&self) -> bool {
+        let is_open = |limit: &TableLimit| limit.columns.is_empty() && (!limit.is_exact() || !limit.mask.is_empty());
+        self.tables.iter().any(|limit| !limit.mask.is_empty()) && self.tables.iter().any(is_open)
+    }
+
+    /// Returns a table's limit; `None` if the table is not allowed, or if an invalid pattern leaves that open.
+    pub(super) fn find(&self, name: &TableName) -> Option<&TableLimit> {
+        // MySQL 5.7 and MariaDB ignore this prefix.
+        let is_alias = [&name.schema, &name.table].iter().any(|part| part.starts_with("#mysql50#"));
+        let may_exclude = |which: &TablePattern| matches_table(&which.schema, which.table.as_ref(), name) != Some(false);
+        if is_alias || SYSTEM_SCHEMAS.contains(&name.schema.as_str()) || self.exclude.iter().any(may_exclude) {
+            return None;
+        }
+        for limit in &self.tables {
+            let is_named = matches!(limit.table, Some(NamePattern::Exact(_)));
+            if matches_table(&limit.schema, limit.table.as_ref(), name)? && (is_named || !needs_exact_name(name)) {
+                return Some(limit);
+            }
+        }
+        None
+    }
+
+    /// Describes each way in which `next` may reveal more of a column than one of these masks does.
+    pub fn masks_weakened_by(&self, next: &Self) -> BTreeSet<String> {
+        let mut weakened = BTreeSet::new();
+        for old in self.tables.iter().filter(|old| !old.mask.is_empty()) {
+            for new in next.applicable_to(old) {
+                for (column, mask) in &old.mask {
+                    let subject = format!("`{column}` of {}", old.pattern());
+                    weakened.extend(match new.mask_of(column) {
+                        _ if !new.lists(column) => None,
+                        None => Some(format!("{subject} may be sent without its mask")),
+                        Some(other) if other == mask || other.is_constant() => None,
+                        Some(_) => Some(format!("{subject} may get another mask")),
+                    });
+                }
+                // An omitted column may be computed from a masked one.
+                let probed = new.filter_columns().into_iter().filter(|column| old.hides(column));
+                weakened.extend(probed.map(|column| format!("`{column}` of {} is tested by `where`", old.pattern())));
+                if !old.columns.is_empty() && (new.columns.is_empty() || !new.columns.iter().all(|column| old.lists(column))) {
+                    weakened.insert(format!("omitted columns of {} may be sent", old.pattern()));
+                }
+            }
+        }
+        weakened
+    }
+
+    /// Returns the entries that may apply to a table that `other` matches.
+    fn applicable_to(&self, other: &TableLimit) -> Vec<&TableLimit> {
+        let pattern = other.pattern();
+        if self.exclude.iter().any(|which| covers(which, &pattern)) {
+            return Vec::new();
+        }
+        let last = self.tables.iter().position(|own| covers(&own.pattern(), &pattern));
+        let reachable = self.tables.iter().take(last.map_or(usize::MAX, |at| at + 1));
+        let overlaps = |own: &&TableLimit| {
+            let tables = own.table.as_ref().zip(other.table.as_ref());
+            may_overlap(&own.schema, &other.schema) && tables.is_none_or(|(own, other)| may_overlap(own, other))
+        };
+        reachable.filter(overlaps).collect()
+    }
+}
+
+impl TableLimit {
+    fn of(rule: &TableRule) -> Self {
+        Self {
+            schema: rule.which.schema.clone(),
+            table: rule.which.table.clone(),
+            filter: rule.filter.clone(),
+            columns: rule.columns.clone(),
+            mask: rule.transforms.mask.clone(),
+        }
+    }
+
+    fn pattern(&self) -> TablePattern {
+        TablePattern {
+            schema: self.schema.clone(),
+            table: self.table.clone(),
+        }
+    }
+
+    pub(super) fn is_exact(&self) -> bool {
+        self.pattern().is_exact()
+    }
+
+    /// Whether some rows or columns of the table must not be sent.
+    pub(super) fn is_partial(&self) -> bool {
+        self.filter.is_some() || !self.columns.is_empty() || !self.mask.is_empty()
+    }
+
+    pub(super) fn mask_of(&self, column: &str) -> Option<&Mask> {
+        self.mask
+            .iter()
+            .find(|(name, _)| is_same_name(name, column))
+            .map(|(_, mask)| mask)
+    }
+
+    fn lists(&self, column: &str) -> bool {
+        self.columns.is_empty() || has_name(&self.columns, column)
+    }
+
+    fn hides(&self, column: &str) -> bool {
+        !self.lists(column) || self.mask_of(column).is_some()
+    }
+
+    fn filter_columns(&self) -> Vec<String> {
+        let parsed = self.filter.as_deref().and_then(|text| parse(text).ok());
+        parsed.map(|parsed| parsed.names).unwrap_or_default()
+    }
+
+    /// Returns a masked column that the table lacks, and whose values may therefore be in a column that is allowed.
+    pub(super) fn missing_mask(&self, table: &TableSchema) -> Option<&String> {
+        let missing = self.mask.keys().find(|name| column_of(table, name).is_none());
+        missing.filter(|_| self.columns.is_empty())
+    }
+
+    /// Describes what the table's mapping reveals beyond this limit, if the table has the columns that it claims.
+    pub(super) fn excess(&self, table: &TableSchema) -> Option<String> {
+        if !self.is_partial() {
+            return None;
+        }
+        let defined = table.definition.columns.iter().map(|column| &column.name);
+        if defined.ne(table.columns.iter().map(|column| &column.name)) {
+            return Some("two different lists of columns".to_owned());
+        }
+        if table.map.as_ref().and_then(|map| map.filter.as_ref()) != self.filter.as_ref() {
+            return Some("another `where`".to_owned());
+        }
+        let key = table.key_names();
+        for Column { name, .. } in &table.columns {
+            let is_key = has_name(&key, name);
+            if !is_key && !table.is_replicated(name) {
+                continue;
+            }
+            if !self.lists(name) {
+                return Some(format!("the unlisted column `{name}`"));
+            }
+            // Key values travel without their mask.
+            let actual = table.transforms().mask_of(name).filter(|_| !is_key);
+            if let Some(required) = self.mask_of(name)
+                && !actual.is_some_and(|actual| actual.hides_as_much_as(required))
+            {
+                return Some(format!("column `{name}` without its mask"));
+            }
+        }
+        let derived = self.derived_column(table, table)?;
+        Some(format!("column `{derived}`, which is computed from a masked column"))
+    }
+
+    /// Returns a column that `table` reveals, that `actual` computes from a masked column, and that has no mask in this limit.
+    fn derived_column<'a>(&self, table: &TableSchema, actual: &'a TableSchema) -> Option<&'a str> {
+        let is_revealed = |name: &str| {
+            let is_constant = table.transforms().mask_of(name).is_some_and(Mask::is_constant);
+            has_name(&table.key_names(), name) || column_of(table, name).is_some() && table.is_replicated(name) && !is_constant
+        };
+        let mut derived = self.mask.keys().flat_map(|name| actual.definition.derived_columns(name));
+        derived.find(|name| self.mask_of(name).is_none() && is_revealed(name))
+    }
+
+    /// Whether the source task would compute a column of `stored` from a hidden column, although the server does not.
+    pub(super) fn invents_expression(&self, stored: &TableSchema, actual: Option<&TableSchema>) -> bool {
+        let mut computed = (0..stored.columns.len()).filter(|at| is_computable(stored, *at));
+        computed.any(|at| {
+            let reads = |table: &TableSchema, input: &Column| {
+                let derived = table.definition.derived_columns(&input.name);
+                derived.iter().any(|name| is_same_name(name, &stored.columns[at].name))
+            };
+            let mut hidden = stored.columns.iter().filter(|column| self.hides(&column.name));
+            hidden.any(|input| reads(stored, input) && !actual.is_some_and(|actual| reads(actual, input)))
+        })
+    }
+
+    /// Whether the limit holds for a query that is built from `stored`, and runs on a table that is defined as `actual`.
+    pub(super) fn holds_for_queries(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+        // The server may resolve an unknown name to a hidden column, for example by ignoring accents.
+        let position = |own: &Column| actual.columns.iter().position(|other| is_same_name(&own.name, &other.name));
+        let positions: Option<Vec<usize>> = stored.columns.iter().map(position).collect();
+        // Rows that are read through an index reveal the order of its values.
+        let index = stored.key.as_ref().and_then(|key| actual.definition.index(&key.index));
+        positions.is_some_and(|positions| positions.is_sorted())
+            && index.is_none_or(|index| !index.columns().any(|name| self.hides(name)))
+            && self.has_same_meaning(stored, actual)
+    }
+
+    /// Whether the limit holds for row events that are logged under `actual`, and decoded as `stored`.
+    pub(super) fn holds_for_events(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+        // The reader refuses an event with another number of columns.
+        if stored.columns.len() != actual.columns.len() {
+            return true;
+        }
+        let tested = self.filter_columns();
+        let masked = self.mask.keys();
+        let derived: Vec<&str> = masked.flat_map(|name| actual.definition.derived_columns(name)).collect();
+        let is_protected = |name: &str| self.hides(name) || has_name(&tested, name) || derived.contains(&name);
+        let mut pairs = stored.columns.iter().zip(&actual.columns);
+        pairs.all(|(own, other)| is_same_name(&own.name, &other.name) || !is_protected(&other.name))
+            && self.has_same_meaning(stored, actual)
+    }
+
+    /// Whether the masks and the filter have the same effect under both definitions.
+    fn has_same_meaning(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+        let has_same_type = |name: &String| {
+            let both = column_of(stored, name).zip(column_of(actual, name));
+            both.is_some_and(|(own, other)| own.kind == other.kind && own.collation == other.collation)
+        };
+        self.missing_mask(actual).is_none()
+            && self.derived_column(stored, actual).is_none()
+            && self.filter_columns().iter().all(has_same_type)
+    }
+}
+
+fn column_of<'a>(table: &'a TableSchema, name: &str) -> Option<&'a Column> {
+    table.columns.iter().find(|column| is_same_name(&column.name, name))
+}
+
+/// `None` if the pattern is invalid.
+fn matches_name(pattern: &NamePattern, name: &str) -> Option<bool> {
+    match pattern {
+        NamePattern::Exact(exact) => Some(exact == name),
+        NamePattern::Regex(regex) => Some(regex.regex().ok()?.is_match(name)),
+    }
+}
+
+fn matches_table(schema: &NamePattern, table: Option<&NamePattern>, name: &TableName) -> Option<bool> {
+    Some(matches_name(schema, &name.schema)? && table.map_or(Some(true), |table| matches_name(table, &name.table))?)
+}
+
+/// Whether `outer` is known to match every table that `inner` matches.
+fn covers(outer: &TablePattern, inner: &TablePattern) -> bool {
+    let includes = |outer: &NamePattern, inner: &NamePattern| {
+        outer == inner || matches!(inner, NamePattern::Exact(name) if matches_name(outer, name) == Some(true))
+    };
+    let includes_table = |outer| inner.table.as_ref().is_some_and(|inner| includes(outer, inner));
+    includes(&outer.schema, &inner.schema) && outer.table.as_ref().is_none_or(includes_table)
+}
+
+/// Whether both patterns may match the same table, even on a server that ignores lettercase.
+fn may_overlap(one: &NamePattern, other: &NamePattern) -> bool {
+    match (one, other) {
+        (NamePattern::Exact(one), NamePattern::Exact(other)) => is_same_name(one, other),
+        (NamePattern::Exact(name), pattern) | (pattern, NamePattern::Exact(name)) => {
+            matches_name(pattern, name) != Some(false) || matches_name(pattern, &name.to_lowercase()) != Some(false)
+        }
+        (NamePattern::Regex(_), NamePattern::Regex(_)) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MASKED: &str = "{ schema = 's', table = 't', mask = { e = { keep_last = 2 } } }";
+
+    fn limits(entries: &str) -> TableLimits {
+        toml::from_str(&format!("tables = [{entries}]")).unwrap()
+    }
+
+    #[test]
+    fn pattern_allows_no_helper_system_or_aliased_table() {
+        let all = limits("{ schema = '/.*/' }");
+        assert!(all.find(&TableName::new("s", "t")).is_some());
+        for (schema, table) in [("s", "_t_gho"), ("mysql", "user"), ("s", "#mysql50#t")] {
+            assert!(all.find(&TableName::new(schema, table)).is_none(), "{table}");
+        }
+    }
+
+    #[test]
+    fn mistake_in_the_limits_allows_nothing() {
+        for entries in ["", "{ schema = '/(/' }, { schema = 's' }"] {
+            assert!(limits(entries).find(&TableName::new("s", "t")).is_none());
+        }
+        assert!(toml::from_str::<TableLimits>("tables = [{ schema = 's', masks = { e = 'null' } }]").is_err());
+    }
+
+    #[test]
+    fn each_way_to_weaken_a_mask_is_named() {
+        for (next, expected) in [
+            ("{ schema = 's' }", Some("may be sent without its mask")),
+            (
+                &format!("{{ schema = 's', table = 'T' }}, {MASKED}"),
+                Some("may be sent without its mask"),
+            ),
+            (&MASKED.replace('2', "3"), Some("may get another mask")),
+            (
+                "{ schema = 's', columns = ['id'], where = 'e > 1' }",
+                Some("is tested by `where`"),
+            ),
+            (&format!("{MASKED}, {{ schema = 's' }}"), None),
+            ("{ schema = 's', mask = { e = 'null' } }", None),
+            ("{ schema = 's', table = 'u' }", None),
+        ] {
+            let expected = expected.map(|words| format!("`e` of s.t {words}"));
+            assert_eq!(
+                limits(MASKED).masks_weakened_by(&limits(next)),
+                BTreeSet::from_iter(expected),
+                "{next}"
+            );
+        }
+    }
+}
