@@ -484,7 +484,7 @@ fn old_owner_cannot_commit_after_a_takeover() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn filter_update_waits_for_a_split_transaction_to_finish() {
+fn filter_update_during_a_split_transaction_stops_the_job_until_it_is_undone() {
     let mut cluster = TestCluster::builder("refilter").kafka(Broker::shared()).build();
     cluster.job.table_rule = "table = \"t\"";
     cluster.start_kafka_job(SLOW_LINK);
@@ -497,7 +497,15 @@ fn filter_update_waits_for_a_split_transaction_to_finish() {
     cluster.job.table_rule = "table = \"t\"\nwhere = \"id = 20000\"";
     cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
     cluster.job_command("resume");
-    assert_eq!(cluster.records("t", 20_001)[19_999].value["op"], "c");
+    let status = cluster.await_failure("PEER1129");
+    assert!(
+        status["failure"]["fix"].to_string().contains("undo the last change"),
+        "{status:#}"
+    );
+    cluster.job.table_rule = "table = \"t\"";
+    cluster.cli(&["submit", "--update", &cluster.kafka_job_file("")]);
+    cluster.job_command("restart");
+    assert_eq!(cluster.records("t", 20_000)[19_999].value["op"], "c");
 }
 
 #[test]

@@ -289,8 +289,8 @@ fn p18_hostile_member_gets_nothing_beyond_the_limits_of_the_secret() {
     cluster.on_source(&["SET GLOBAL binlog_row_metadata = FULL"]);
     let before_rows = position();
     insert(&cluster, 4);
-    let before_alter = position();
-    cluster.on_source(&["ALTER TABLE {}.t COMMENT 'altered'"]);
+    let before_create = position();
+    cluster.on_source(&["CREATE TABLE {}.view_new (id INT PRIMARY KEY)"]);
     let end = position();
     let source_uuid = cluster.source_text("SELECT @@server_uuid");
     let streaming = |table: &TableSchema, executed: &TransactionSet| Progress {
@@ -341,7 +341,7 @@ fn p18_hostile_member_gets_nothing_beyond_the_limits_of_the_secret() {
             ("key", copying(&keyed), "PEER1128"),
             ("view", copying(&view), "PEER1129"),
             ("view with a key", copying(&keyed_view), "PEER1129"),
-            ("resumption", streaming(&table, &before_alter), "PEER1128"),
+            ("resumption", streaming(&table, &before_create), "PEER1128"),
         ] {
             println!("{attack}");
             let outcome = intruder.subscribe(&progress, &streaming(&unmasked, &before_rows)).await;

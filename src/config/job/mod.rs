@@ -26,7 +26,7 @@ use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::Diagnostics;
 use peer_replication::job::database::address;
 use peer_replication::job::document::add_implied_values;
-use peer_replication::job::{JobSpec, SinkSpec, pair};
+use peer_replication::job::{JobSpec, pair};
 use peer_replication::stream::DdlKind;
 use tokio_util::sync::CancellationToken;
 

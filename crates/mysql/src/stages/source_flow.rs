@@ -16,7 +16,7 @@ use peer_flow::patterns::compile_patterns;
 use peer_flow::source::{CopySeries, MinimalTables, Outgoing, QUEUE_ITEMS, ReaderSeries, Source, SourceJob, SourceWatches};
 use peer_replication::check::{GuardContext, circular};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{Disposition, ErrorCode};
+use peer_replication::diagnostic::{Action, Disposition, ErrorCode};
 use peer_replication::ids::ClusterId;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -213,6 +213,9 @@ impl SourceStages<'_> {
                 .await?;
             tokio::select! {
                 Err(error) = self.stream(session, &source, &start, scope.clone(), &clearance, unfinished.clone()) => {
+                    if error.code() == ErrorCode::UntrustedDefinition && next_scope.is_some() && !unfinished.is_empty() {
+                        return Err(blame_update(&error));
+                    }
                     return Err(without_withheld_values(error, &start, &clearance));
                 }
                 // The policy is fixed for a subscription, and this update may undo the pending one.
@@ -394,6 +397,13 @@ impl SourceStages<'_> {
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
         Ok(reader.for_sink(&self.spec.sink))
     }
+}
+
+/// The rest of a partly committed transaction needs the old rules, and only the job's record can allow those again.
+fn blame_update(error: &FlowError) -> FlowError {
+    let fix = Action::edit_job("undo the last change to the job's tables")
+        .note("It interrupted a partly published transaction. Repeat it when the job has caught up.");
+    error.diagnostic().with_fix(fix).into()
 }
 
 /// Replaces a server's refusal during a copy while a table is withheld, because a forged filter can make the server quote any value.

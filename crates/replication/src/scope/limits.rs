@@ -231,6 +231,8 @@ impl TableLimit {
         // Rows that are read through an index reveal the order of its values.
         let index = stored.key.as_ref().and_then(|key| actual.definition.index(&key.index));
         positions.is_some_and(|positions| positions.is_sorted())
+            // Under another type, `keep_last` could keep another part of the value.
+            && self.mask.keys().all(|name| has_same_type(stored, actual, name))
             && index.is_none_or(|index| !index.columns().any(|name| self.hides(name)))
             && self.has_same_meaning(stored, actual)
     }
@@ -252,18 +254,19 @@ impl TableLimit {
 
     /// Whether the masks and the filter have the same effect under both definitions.
     fn has_same_meaning(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
-        let has_same_type = |name: &String| {
-            let both = column_of(stored, name).zip(column_of(actual, name));
-            both.is_some_and(|(own, other)| own.kind == other.kind && own.collation == other.collation)
-        };
         self.missing_mask(actual).is_none()
             && self.derived_column(stored, actual).is_none()
-            && self.filter_columns().iter().all(has_same_type)
+            && self.filter_columns().iter().all(|name| has_same_type(stored, actual, name))
     }
 }
 
 fn column_of<'a>(table: &'a TableSchema, name: &str) -> Option<&'a Column> {
     table.columns.iter().find(|column| is_same_name(&column.name, name))
+}
+
+fn has_same_type(stored: &TableSchema, actual: &TableSchema, column: &str) -> bool {
+    let [own, other] = [stored, actual].map(|table| column_of(table, column).map(|column| (&column.kind, &column.collation)));
+    own == other
 }
 
 /// `None` if the pattern is invalid.

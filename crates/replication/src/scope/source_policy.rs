@@ -54,7 +54,7 @@ impl SecretLimits {
             format!("no more than the limits of secret `{name}` allow"),
             Action::manual("check that all data in the job file may leave the source's site")
                 .then(Action::shell(format!("peer secret limit {name} --to FILE")))
-                .note("Run it on each machine that has the secret."),
+                .note("Change the secret on each machine."),
         )
     }
 }
@@ -216,6 +216,7 @@ mod tests {
             (COLUMNS, SendableRows::All),
             ("n varchar(9), x int, e varchar(9)", SendableRows::All),
             ("m varchar(9), e varchar(9)", SendableRows::Events),
+            ("n varchar(9), e varchar(20)", SendableRows::Events),
             ("e varchar(9)", SendableRows::Events),
             ("e varchar(9), n varchar(9)", SendableRows::EarlierEvents),
             ("n varchar(9), mail varchar(9)", SendableRows::EarlierEvents),
