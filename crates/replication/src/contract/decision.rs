@@ -145,7 +145,8 @@ impl Tenancy {
 
             (E::Truncate | E::DropTable | E::UpdateKey | E::SurplusRow | E::NarrowRule, SoftDeleteArchive, _) => Mark,
             (E::UpdateKey, _, _) => Apply,
-            (E::NarrowRule, TwoWay | TwoWaySlice, _) => Stop,
+            // A shared table is without other rows only in two-way replication.
+            (E::NarrowRule, TwoWay | TwoWaySlice, _) | (E::NarrowRule, Shared | SharedArchive, Exclusive) => Stop,
             (E::SurplusRow | E::NarrowRule, Archive | Shared | SharedArchive, _) => Skip,
             (E::SurplusRow | E::NarrowRule, Mirror | PartialMirror | ConditionSlice | OriginSlice | TwoWay | TwoWaySlice, _) => Apply,
         }
@@ -185,7 +186,7 @@ mod tests {
 
     #[test]
     fn reaction_to_a_row_does_not_depend_on_other_writers() {
-        let events = [TableEvent::UpdateKey, TableEvent::SurplusRow, TableEvent::NarrowRule];
+        let events = [TableEvent::UpdateKey, TableEvent::SurplusRow];
         for (&kind, &occupancy, event) in iproduct!(TableKind::VARIANTS, Occupancy::VARIANTS, events) {
             assert_eq!(
                 Tenancy { kind, occupancy }.decide(event),

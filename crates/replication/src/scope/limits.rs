@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peer_schema::definition::PRIMARY;
 use peer_schema::filter::parse::parse;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
 use peer_schema::table::{Column, Mask, TableSchema, is_computable};
@@ -239,8 +240,16 @@ impl TableLimit {
 
     /// Whether the limit holds for row events that are logged under `actual`, and decoded as `stored`.
     pub(super) fn holds_for_events(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
-        // The reader refuses an event with another number of columns.
-        if stored.columns.len() != actual.columns.len() {
+        // The reader refuses an event with another number of columns, except for those that a server may hide: the hash of each long
+        // unique key, or the key of a table without a primary key.
+        let hashes = stored
+            .definition
+            .indexes
+            .iter()
+            .filter(|index| index.is_unique() && index.is_hash())
+            .count();
+        let hidden_max = hashes + usize::from(stored.definition.index(PRIMARY).is_none());
+        if !(stored.columns.len()..=stored.columns.len() + hidden_max).contains(&actual.columns.len()) {
             return true;
         }
         let tested = self.filter_columns();
@@ -318,6 +327,16 @@ mod tests {
         for (schema, table) in [("s", "_t_gho"), ("mysql", "user"), ("s", "#mysql50#t")] {
             assert!(all.find(&TableName::new(schema, table)).is_none(), "{table}");
         }
+    }
+
+    #[test]
+    fn hidden_column_does_not_excuse_a_forged_order() {
+        let table = |columns: &str| {
+            let definition = peer_schema::fixtures::parsed(&format!("CREATE TABLE t ({columns})"));
+            TableSchema::defined(TableName::new("s", "t"), (*definition).clone())
+        };
+        let actual = table("n TEXT, e TEXT, x BIGINT");
+        assert!(!limits(MASKED).tables[0].holds_for_events(&table("e TEXT, n TEXT"), &actual));
     }
 
     #[test]

@@ -70,12 +70,19 @@ pub(crate) async fn last_changes(
     if changes.len() == tables.len() {
         return Ok(changes);
     }
-    let start = match last_file_within(session, executed).await {
-        // The stream begins in the relay log.
-        Err(error @ Error::Lost { .. }) => EventListing::for_file(&files(session).await?.first().ok_or(error)?.0),
-        start => EventListing::from(start?),
+    let oldest = match last_file_within(session, executed).await {
+        Err(error @ Error::Lost { .. }) => files(session).await?.into_iter().next().ok_or(error)?.0,
+        start => return last_changes_from(session, tables, EventListing::from(start?)).await,
     };
-    last_changes_from(session, tables, start).await
+    // The stream begins in the relay log, which may be the only place that still has the statement.
+    let mut changes = last_changes_from(session, tables, EventListing::for_file(&oldest)).await?;
+    for table in tables {
+        changes.entry(table.clone()).or_insert_with(|| BinlogPosition {
+            file: oldest.clone(),
+            offset: 0,
+        });
+    }
+    Ok(changes)
 }
 
 async fn last_changes_from(
