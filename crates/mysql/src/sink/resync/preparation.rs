@@ -12,9 +12,7 @@ use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order, protected_columns, restrict_to_policy};
 use peer_replication::stream::ExistingRowsAction;
-use peer_schema::definition::{
-    ChangeIntent, ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition,
-};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
