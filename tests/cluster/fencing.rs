@@ -10,6 +10,7 @@ use peer_mysql::sink::ownership::Ownership;
 use peer_replication::apply::Group;
 use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
+use peer_schema::table::{RowHistory, TargetRole};
 use support::accounts;
 use support::servers::servers;
 use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, update};
@@ -472,9 +473,11 @@ async fn new_owner_reads_the_previous_owners_progress() {
     target.close().await;
     let progress = fixture.acquire("b").await.progress().clone();
     assert_eq!((progress.seq, progress.executed), (Seq(3), gtids("1-15")));
+    let mut table = fixture.table();
+    table.set_contract(TargetRole::Replica, RowHistory::default());
     assert_eq!(
         (progress.source_uuid.as_str(), progress.tables),
-        (support::target::SOURCE_UUID, vec![fixture.table()])
+        (support::target::SOURCE_UUID, vec![table])
     );
 }
 

@@ -251,9 +251,9 @@ fn plan_shows_how_each_table_is_mapped() {
     let column = |source: &str, target: &str| serde_json::json!({ "source": source, "target": target });
     let expected = serde_json::json!([
         { "source": cluster.expand("{}.orders_1"), "target": cluster.expand("{}.o_1"),
-          "columns": [column("id", "id"), column("total", "amount")], "rows_estimate": 0, "where": null },
+          "columns": [column("id", "id"), column("total", "amount")], "rows_estimate": 0, "where": null, "kind": "mirror" },
         { "source": cluster.expand("{}.people"), "target": cluster.expand("{}.people"), "columns": [],
-          "rows_estimate": 0, "where": null },
+          "rows_estimate": 0, "where": null, "kind": "mirror" },
     ]);
     assert_eq!((&plan["tables"], &plan["tables_faults"]), (&expected, &serde_json::json!([])));
     cluster.on_source(&["CREATE TABLE {}.o_1 (id INT PRIMARY KEY)"]);

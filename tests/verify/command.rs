@@ -509,7 +509,8 @@ fn verify_respects_renames_column_selection_and_filters() {
     assert_eq!((code, report["tables"][0]["rows"].as_u64()), (0, Some(2)), "{report:#}");
     cluster.on_target(&[
         "UPDATE {}.u SET other = 'd' WHERE id = 3",
-        "INSERT INTO {}.u VALUES (20, 2, 'b')",
+        // Row 4 is outside the filter, and so is not the job's.
+        "INSERT INTO {}.u VALUES (2, 2, 'b'), (20, 4, 'e')",
     ]);
     let (code, report) = verify(&cluster, &[]);
     assert_eq!(

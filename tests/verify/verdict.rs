@@ -48,10 +48,11 @@ fn p9_definition_that_a_resync_leaves_stays_different() {
         .columns(columns)
         .one_peer()
         .start();
-    cluster.on_target(&["ALTER TABLE {}.t DROP CONSTRAINT positive"]);
+    cluster.on_target(&["ALTER TABLE {}.t DROP CONSTRAINT positive, ADD CONSTRAINT own CHECK (v <> '')"]);
     assert_eq!(verify(&cluster).0, Some(1));
     assert_eq!(resync(&cluster, "{}.t")["comparison"], "differs");
-    cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT positive CHECK (id > 0)"]);
+    // The resynchronization has restored the job's check, and has left the target's.
+    cluster.on_target(&["ALTER TABLE {}.t DROP CONSTRAINT own"]);
     assert_eq!(verify(&cluster).0, Some(0));
     assert_eq!(cluster.status()["comparison"], Value::Null);
 }

@@ -169,6 +169,7 @@ fn a_verification_shows_the_row_that_differs(cluster: &TestCluster, browser: &mu
         browser.press("Verify");
         browser.until("!document.querySelector('dialog')");
         browser.shows(result);
+        browser.shows("Verification has finished.");
     }
     cluster.cli(&["verify", "page", "--sample", "50%"]);
     browser.shows("Identical in the sample");
