@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use itertools::Itertools;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
 use peer_cluster::placement::{Candidates, database_peers};

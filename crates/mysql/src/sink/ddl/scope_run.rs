@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use itertools::Itertools;
 use peer_replication::contract::Occupancy;
 use peer_replication::copy::deferred_indexes;
 use peer_replication::ddl::DdlAction;
