@@ -176,16 +176,3 @@ fn peer2043_references_is_granted() {
     cluster.on_target(&[&for_grant(&cluster, "REVOKE REFERENCES ON `SCHEMA`.* FROM {}")]);
     resubmit(&cluster, &file, &refused(&cluster, &file, "PEER2043"));
 }
-
-#[test]
-#[ignore = "needs MySQL"]
-fn peer2049_row_events_are_allowed_for_a_deep_cascade() {
-    let cluster =
-        filled(orders().columns("id INT PRIMARY KEY, v TEXT, up INT, FOREIGN KEY (up) REFERENCES t (id) ON DELETE CASCADE"));
-    let file = with_own_accounts(&cluster);
-    cluster.on_target(&["REVOKE REPLICATION_APPLIER ON *.* FROM {}"]);
-    let fix = refused(&cluster, &file, "PEER2049").follow("GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN", || {
-        cluster.on_target(&["GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* TO {}"]);
-    });
-    resubmit(&cluster, &file, &fix);
-}

@@ -96,22 +96,6 @@ fn cascading_child_is_refused_if_mapped_or_without_its_parent() {
         skipping.contains("the job does not replicate") && skipping.contains(".p unchanged"),
         "{skipping}"
     );
-    cluster.job.extra = String::new();
-    cluster.job.name = "keyless".into();
-    cluster.job.start = "now";
-    cluster.on_target(&[
-        "CREATE DATABASE {}",
-        "CREATE TABLE {}.p (id INT PRIMARY KEY, v TEXT)",
-        "CREATE TABLE {}.a (id INT PRIMARY KEY, p INT, v VARCHAR(200))",
-    ]);
-    cluster.submit_tables(&["a", "p"]);
-    let failed = cluster.await_state("failed");
-    assert!(
-        failed
-            .to_string()
-            .contains("no foreign key that matches `a_ibfk_1` on the source"),
-        "{failed:#}"
-    );
 }
 
 #[test]
@@ -250,7 +234,7 @@ fn chains_and_trees_replicate_between_servers_with_innodb_cascades() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn next_job_in_a_chain_repeats_an_unlogged_cascade_or_stops() {
+fn next_job_in_a_chain_receives_the_rows_of_a_cascade() {
     let sites = TestCluster::builder("chain")
         .tables(&["p", "c", "other", "t"])
         .private_source(&["--innodb_native_foreign_keys=ON"])
@@ -271,6 +255,38 @@ fn next_job_in_a_chain_repeats_an_unlogged_cascade_or_stops() {
     assert_eq!(sites.site_text(2, "SELECT COUNT(*) FROM {}.c"), "1");
 
     sites.on_source(&["DELETE FROM {}.other WHERE id = 1"]);
-    let failed = sites.await_job_state("1-2", "failed");
+    sites.await_rows(sites.servers[2], "2z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn job_on_a_replica_repeats_an_unlogged_cascade_or_stops() {
+    let primary = servers::start("casprimary", &["--innodb_native_foreign_keys=ON"]);
+    let cluster = TestCluster::builder("casreplica").private_source(&[]).one_peer().build();
+    cluster.run(&primary, &["CREATE SCHEMA IF NOT EXISTS {}"]);
+    for (parent, child) in [("p", "c"), ("other", "t")] {
+        let key = format!("FOREIGN KEY (id) REFERENCES {{}}.{parent} (id) ON DELETE CASCADE");
+        cluster.run(
+            &primary,
+            &[
+                &format!("CREATE TABLE {{}}.{parent} (id INT PRIMARY KEY, v TEXT)"),
+                &format!("CREATE TABLE {{}}.{child} (id INT PRIMARY KEY, v TEXT, {key})"),
+                &format!("INSERT INTO {{}}.{parent} VALUES (1, 'a'), (2, 'b')"),
+                &format!("INSERT INTO {{}}.{child} VALUES (1, 'a'), (2, 'b')"),
+            ],
+        );
+    }
+    cluster.replicate(cluster.source, primary);
+    cluster.submit_tables(&["p", "c", "t"]);
+    cluster.await_state("streaming");
+    cluster.run(
+        &primary,
+        &["DELETE FROM {}.p WHERE id = 1", "UPDATE {}.t SET v = 'z' WHERE id = 2"],
+    );
+    cluster.await_rows(servers().target, "1a,2z");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.c"), 1);
+
+    cluster.run(&primary, &["DELETE FROM {}.other WHERE id = 1"]);
+    let failed = cluster.await_state("failed");
     assert!(failed["errors"][0].to_string().contains("t_ibfk_1"), "{failed:#}");
 }

@@ -2,6 +2,7 @@
 
 mod apply;
 mod binlog_reader;
+mod cascade_keys;
 mod cascades;
 mod commit_order;
 mod crash_recovery;

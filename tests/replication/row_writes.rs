@@ -127,21 +127,17 @@ fn deep_cascades_are_complete_in_a_wider_table() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn deep_cascades_are_refused_without_row_event_support() {
+fn deep_cascades_are_complete_without_row_events() {
     let mut cluster = family("deepsql");
     let target = servers::start("deepsqlsink", &["--replica-skip-errors=1062"]);
     cluster.peers.add("one", "dc1", &[]);
     let file = edited_file(&cluster, |text| accounts::at_server(text, servers().target, target));
-    let refusal = cluster.peers.any().json(&["submit", &file]).unwrap_err();
-    assert!(
-        refusal.contains("PEER2049") && refusal.contains("REPLICATION_APPLIER"),
-        "{refusal}"
-    );
-    cluster.cli(&["submit", &file, "--no-check"]);
-    cluster.await_state("streaming");
-    cluster.on_source(&["DELETE FROM {}.tree WHERE id = 1"]);
-    let failed = cluster.await_state("failed");
-    assert!(failed.to_string().contains("REPLICATION_APPLIER"), "{failed:#}");
+    cluster.start_job_from(&file);
+    cluster.on_source(&["DELETE FROM {}.a WHERE id = 1", "DELETE FROM {}.tree WHERE id = 1"]);
+    let counts = "SELECT CONCAT((SELECT COUNT(*) FROM {}.d), ' ', (SELECT COUNT(*) FROM {}.tree))";
+    until("the cascades are complete", LIMIT, || {
+        (cluster.text(&target, counts) == "39 35").then_some(())
+    });
 }
 
 #[test]

@@ -173,8 +173,6 @@ fn row_fix(code: u16, message: &Redactable, table: &str) -> Option<Action> {
         )
         .into(),
         _ if NOT_COMPUTABLE.contains(&code) => store_plainly(&name_in(message, server_message::column), table),
-        1451 => format!("on the target, drop the foreign key to {table} that the error message names").into(),
-        1452 => format!("insert the missing parent row of {table} on the target").into(),
         3105 => redactable!("change column `{}` of {table} on the target to a non-generated column", named).into(),
         3819 => {
             let constraint = name_in(message, server_message::constraint).map(quote::identifier);
@@ -197,7 +195,7 @@ mod tests {
     fn common_errors_suggest_fix_with_table_name() {
         let general = fix(9_999, "");
         for code in [
-            1005, 1064, 1067, 1071, 1118, 1215, 1292, 1364, 1366, 1406, 1452, 1478, 1503, 3105, 3780, 3819, 6125,
+            1005, 1064, 1067, 1071, 1118, 1215, 1292, 1364, 1366, 1406, 1478, 1503, 3105, 3780, 3819, 6125,
         ] {
             let fix = fix(code, "column 'c'");
             assert!(fix.contains("`s`.`t`") && fix != general, "{code}: {fix}");

@@ -113,7 +113,6 @@ pub fn check_source<'a>(
             server,
             tables: tables.usable,
             upstream,
-            deep_cascade: tables.deep_cascade,
         }));
         Ok(report)
     })

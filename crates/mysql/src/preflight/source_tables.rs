@@ -13,7 +13,6 @@ use peer_replication::scope::{SelectedTable, map_of};
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
 use peer_schema::quote;
-use peer_schema::row::cascade::find_deep_cascade;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, TableKind, TableSchema};
 
@@ -41,8 +40,6 @@ pub(super) struct ReadableTables {
     parents: Vec<(TableName, TableName)>,
     /// The source definitions of the tables that have generated columns.
     pub generated: Vec<TableSchema>,
-    /// See the field of the same name in `SourceFacts`.
-    pub deep_cascade: Option<TableName>,
 }
 
 /// Reads the job's tables on the source, and adds a finding for each.
@@ -117,7 +114,6 @@ pub(super) async fn check(
         let object = format!("table {} of the source", error.diagnostic().object);
         findings.push(refused(Check::new(ErrorCode::SourceTable, &object), &error, error.fix()));
     }
-    tables.deep_cascade = find_deep_cascade(&schemas).map(|table| table.on_target().name.clone());
     findings.extend(check_limits(session, spec, &schemas).await?);
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;

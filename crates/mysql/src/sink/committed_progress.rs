@@ -157,6 +157,18 @@ impl CommittedProgress {
         Some(SchemaId(u32::try_from(at).ok()?))
     }
 
+    /// Returns the tables whose resynchronization has not passed any row yet. That is unknown for a keyless table, which has no cursor.
+    pub(crate) fn uncompared_tables(&self) -> Vec<SchemaId> {
+        let rows = self
+            .progress
+            .copy
+            .iter()
+            .filter(|row| row.is_resyncing() && row.cursor.is_none());
+        let tables = rows.filter_map(|row| self.named(&row.table).ok());
+        let keyed = tables.filter(|(_, table)| table.key.is_some());
+        keyed.filter_map(|(at, _)| u32::try_from(at).ok()).map(SchemaId).collect()
+    }
+
     /// Returns the index of a table's copy row.
     pub(crate) fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
         let name = &self.table(id)?.name;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::try_join_all;
 use itertools::Itertools;
-use peer_replication::apply::Group;
 use peer_replication::contract::{Reaction, TableEvent, surplus_reaction};
 use peer_replication::copy::deferred_indexes;
 use peer_replication::diagnostic::Action;
@@ -24,7 +23,7 @@ use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::Committer;
 use crate::sink::resync::preparation::{self, PreparedTable};
 use crate::sink::tables::create::{self, Content};
-use crate::sink::tables::{cascade_check, contracts, counters, ddl_session, shared, triggers};
+use crate::sink::tables::{contracts, counters, ddl_session, shared, triggers};
 use crate::sink::target_tables::{TargetTables, unknown_table};
 
 /// Maximum number of sessions that create tables at once. Most of the time of a CREATE TABLE is spent waiting for the disk.
@@ -77,15 +76,6 @@ impl<'a> TableManager<'a> {
             self.tables.disable_row_events();
         }
         Ok(())
-    }
-
-    /// Fails if this group has a cascading change that must be sent as SQL and the target would not perform the whole cascade.
-    pub(crate) async fn check_cascades(&mut self, group: &Group) -> Result<(), Error> {
-        if !self.tables.has_sql_cascade(group)? {
-            return Ok(());
-        }
-        let (owner, progress) = self.committer.owner_and_progress();
-        cascade_check::check(&mut *owner.control().await?, &progress.get().tables).await
     }
 
     /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.

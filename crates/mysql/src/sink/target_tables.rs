@@ -8,6 +8,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use peer_replication::apply::cascade::CascadeKeys;
 use peer_replication::apply::{
     ConflictPolicy, Group, GroupLimits, GroupTables, Grouper, NetEffect, OnConflict, RowCheck, TableEffect,
 };
@@ -51,12 +52,44 @@ pub(crate) struct TargetTable {
     pub events: Option<Arc<RowEvents>>,
     /// LOAD DATA has stored every row of this table's chunks so far.
     pub is_loadable: bool,
+    /// The keys of all tables of the job.
+    pub cascade_keys: Arc<CascadeKeys>,
 }
 
 impl TargetTable {
     /// Returns the statements for one effect. An effect with fewer than `rows_min` rows is sent as SQL, unless SQL's affected-row
     /// counts could not verify it or the table requires row events.
     pub(crate) fn statements(
+        &self,
+        effect: &TableEffect,
+        rows_min: usize,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        // An effect ends with its cascading changes, because any other change after them begins a new effect.
+        let Some(first) = effect.in_order.iter().position(|change| matches!(change, Change::Cascade(_))) else {
+            return self.own_statements(effect, rows_min, limits, check);
+        };
+        let mut earlier = effect.clone();
+        let cascading = earlier.in_order.split_off(first);
+        let mut statements = self.own_statements(&earlier, rows_min, limits, check)?;
+        let can_combine = self.cascade_keys.can_combine_deletes(effect.table);
+        let is_delete = |change: &Change| change.images().1.is_none();
+        for changes in cascading.chunk_by(|one, next| can_combine && is_delete(one) && is_delete(next)) {
+            let parents = TableEffect {
+                in_order: changes.to_vec(),
+                ..TableEffect::new(effect.table)
+            };
+            let own = self.own_statements(&parents, rows_min, limits, check)?;
+            let keys = Arc::clone(&self.cascade_keys);
+            statements.push(CheckedStatement::cascade(self.sql.table(), keys, parents.in_order, own.len()));
+            statements.extend(own);
+        }
+        Ok(statements)
+    }
+
+    /// Like `statements`, but leaves the cascades to the caller.
+    pub(crate) fn own_statements(
         &self,
         effect: &TableEffect,
         rows_min: usize,
@@ -188,6 +221,7 @@ impl TargetTables {
         for (id, table) in (0..).map(SchemaId).zip(tables) {
             self.insert(id, table, &unique, owner.flavor())?;
         }
+        self.link_cascades();
         triggers::warn_if_hidden(owner, &self.names()).await?;
         self.check_triggers(owner).await
     }
@@ -221,6 +255,7 @@ impl TargetTables {
             }
             triggers::check(owner, &names, self.drops_triggers).await?;
         }
+        self.link_cascades();
         Ok(())
     }
 
@@ -228,7 +263,17 @@ impl TargetTables {
     pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
         let unique = inspect::unique_index_names(&mut *owner.control().await?, &[name]).await?;
-        self.insert(id, table, &unique, owner.flavor())
+        self.insert(id, table, &unique, owner.flavor())?;
+        self.link_cascades();
+        Ok(())
+    }
+
+    /// Derives the cascading keys again, after tables have been added, changed or removed.
+    fn link_cascades(&mut self) {
+        let keys = Arc::new(CascadeKeys::new(&self.folding));
+        for table in self.tables.iter_mut().flatten() {
+            table.cascade_keys = Arc::clone(&keys);
+        }
     }
 
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
@@ -248,6 +293,7 @@ impl TargetTables {
             sql: Arc::new(TableSql::new(table).on_server(flavor)),
             events: None,
             is_loadable: true,
+            cascade_keys: Arc::default(),
         });
         Ok(())
     }
@@ -317,18 +363,6 @@ impl TargetTables {
             ..Group::default()
         };
         self.statements(&group, PREFER_SQL, limits)
-    }
-
-    /// Returns whether this group has a cascading change that cannot be sent as a row event.
-    pub(crate) fn has_sql_cascade(&self, group: &Group) -> Result<bool, Error> {
-        let changes = group.tables.iter().flat_map(|effect| &effect.in_order);
-        for change in changes.filter(|change| matches!(change, Change::Cascade(_))) {
-            match &self.get(change.table())?.events {
-                Some(events) if events.can_express(change)? => {}
-                _ => return Ok(true),
-            }
-        }
-        Ok(false)
     }
 
     pub(crate) fn folding(&self) -> &GroupTables {

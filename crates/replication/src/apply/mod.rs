@@ -1,6 +1,7 @@
 //! Turns source transactions into target transactions: grouping, net effects, dependencies between groups, and conflicts.
 
 mod bisector;
+pub mod cascade;
 pub(crate) mod commit_sizes;
 mod concurrency;
 pub mod concurrent;

@@ -174,9 +174,6 @@ pub struct SourceFacts {
     pub left_out: usize,
     /// Jobs that write into these tables on the source.
     pub upstream: Vec<Upstream>,
-    /// A table that is replicated correctly only if the target's storage engine executes foreign key cascades
-    /// (`peer_schema::row::cascade`); `None` if the job has no such table.
-    pub deep_cascade: Option<TableName>,
 }
 
 impl SourceFacts {

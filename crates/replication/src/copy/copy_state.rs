@@ -162,7 +162,7 @@ impl CopyState {
         Ok(kept)
     }
 
-    /// Routes a cascading change. The target repeats the cascade itself, which goes wrong only if the cascade must pass through a
+    /// Routes a cascading change. The sink repeats the cascade, which goes wrong only if the cascade must pass through a
     /// row that is not copied yet to reach a row that is. Child tables are copied after their parents, so this can only happen if
     /// foreign keys form a cycle. A cascade that changes a child's key can also move rows across its cursor. In both cases, the copy of
     /// each affected table is restarted (docs/algorithms/copy.md#cascades).

@@ -260,7 +260,6 @@ error_codes! {
     GeneratedFromTimestamp = 2046,
     GeneratedColumnFails = 2047,
     PlainColumnsNeedFullRows = 2048,
-    IncompleteCascade = 2049,
     DefinitionTranslated = 2050,
 
     // Topologies, failover and cut-over

@@ -71,7 +71,7 @@ fn map_by_rule(
     let columns = columns(table, chosen, left_out, &mut faults);
     faults.extend(check_disjoint(table, &columns, chosen));
     let parents = table.definition.parents().into_iter().cloned().collect::<Vec<_>>();
-    // A table with other columns gets only the foreign keys that the target needs to repeat cascades.
+    // A table with other columns gets only the foreign keys that the sink needs to repeat cascades.
     let on_target = |parent: &TableName| {
         let keys = table.definition.foreign_keys.iter();
         let keys = keys.filter(|key| key.parent == *parent && (columns.is_empty() || key.cascades()));

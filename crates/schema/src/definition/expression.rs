@@ -440,7 +440,7 @@ impl Expression {
     }
 
     /// Replaces the collations and functions that `server` has under other names.
-    pub(crate) fn adapt_to(&mut self, server: ServerVersion) {
+    pub fn adapt_to(&mut self, server: ServerVersion) {
         rewrite(&mut self.0, &|terms| match terms {
             [Term::Word(keyword), Term::Word(name), ..] if keyword == "collate" => {
                 let nearest = SqlCollation::named(name).ok()?.nearest_on(server);

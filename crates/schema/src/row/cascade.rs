@@ -1,14 +1,13 @@
 //! Cascading foreign keys, and the row changes that trigger them.
 //!
-//! MySQL before 9.6 logs only the change to the parent row, and so do later versions with native foreign keys. The target's
-//! storage engine must therefore repeat the cascade. `peer_mysql::schema::inspect` reads the keys into the child's
+//! MySQL before 9.6 logs only the change to the parent row, and so do later versions with native foreign keys. The sink
+//! must therefore repeat the cascade. `peer_mysql::schema::inspect` reads the keys into the child's
 //! definition, `peer_mysql::source::binlog::scope` uses them to mark such changes (`Change::Cascade`), and
 //! `peer_replication::copy::copy_state` uses them to copy parents first. This module does not know whether a server logs cascades; the
 //! flags of a rows event show that.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::definition::constraint::{ForeignKey, ReferenceAction};
 use crate::row::change::Change;
 use crate::row::image::PartialRow;
 use crate::row::key::KeyOrder;
@@ -77,87 +76,6 @@ impl CascadeGraph {
             .map(|(parent, _)| *parent)
             .filter(move |parent| *parent != child && !is_child(parent))
     }
-}
-
-/// The number of cascade levels that a server executes completely if it handles foreign keys in the SQL layer (9.6 and
-/// later). It misses rows at the third level, and handles a self-referencing table only at the first level. Found by
-/// comparing 9.7.4 with 8.0.33 on 1,000 random sets of tables (2026-12-19).
-const SERVER_STEPS_MAX: usize = 2;
-
-/// What happened to rows of a table: they were deleted, or these columns were updated.
-enum RowImpact {
-    Gone,
-    Changed(Vec<String>),
-}
-
-/// What a foreign key does to the rows of its table, as its definition says.
-struct Rules<'a> {
-    child: &'a TableSchema,
-    key: &'a Cascade,
-    columns: Vec<String>,
-    on_delete: Option<ReferenceAction>,
-    on_update: Option<ReferenceAction>,
-}
-
-impl<'a> Rules<'a> {
-    fn new(child: &'a TableSchema, key: &'a Cascade) -> Self {
-        let found = child.definition.cascading_keys().find(|own| own.name == key.constraint);
-        let [on_delete, on_update] = found.map(ForeignKey::effects).unwrap_or_default();
-        Self {
-            child,
-            key,
-            columns: found.map(|own| own.columns.clone()).unwrap_or_default(),
-            on_delete,
-            on_update,
-        }
-    }
-
-    /// Returns the effect on the child's rows; `None` if there is none.
-    fn child_effect(&self, parent: &RowImpact) -> Option<RowImpact> {
-        let is_referenced = |column: &String| self.key.columns.iter().any(|other| other.eq_ignore_ascii_case(column));
-        match parent {
-            RowImpact::Gone if self.on_delete == Some(ReferenceAction::Cascade) => Some(RowImpact::Gone),
-            RowImpact::Gone if self.on_delete.is_some() => Some(RowImpact::Changed(self.columns.clone())),
-            RowImpact::Changed(columns) if self.on_update.is_some() && columns.iter().any(is_referenced) => {
-                Some(RowImpact::Changed(self.columns.clone()))
-            }
-            RowImpact::Gone | RowImpact::Changed(_) => None,
-        }
-    }
-}
-
-/// Returns the first table in which a server with SQL-layer foreign keys would miss rows when it repeats the source's
-/// unlogged cascades. Returns `None` if no rows would be missed.
-pub fn find_deep_cascade(tables: &[TableSchema]) -> Option<&TableSchema> {
-    let mut children: HashMap<&TableName, Vec<Rules<'_>>> = HashMap::new();
-    for table in tables {
-        for key in table.cascades.iter().filter(|key| key.is_unlogged) {
-            children.entry(&key.parent).or_default().push(Rules::new(table, key));
-        }
-    }
-    let mut parents = tables.iter().filter(|table| children.contains_key(&table.name));
-    parents.find_map(|parent| {
-        let all = parent.columns.iter().map(|column| column.name.clone()).collect();
-        let mut begun = [RowImpact::Gone, RowImpact::Changed(all)].into_iter();
-        begun.find_map(|touched| find_missed_table(&children, &parent.name, &touched, 0))
-    })
-}
-
-/// Searches for a table in which the server would miss rows, starting from one table at the given cascade depth.
-fn find_missed_table<'a>(
-    children: &HashMap<&TableName, Vec<Rules<'a>>>,
-    parent: &TableName,
-    touched: &RowImpact,
-    steps: usize,
-) -> Option<&'a TableSchema> {
-    children.get(parent)?.iter().find_map(|rules| {
-        let next = rules.child_effect(touched)?;
-        let is_too_far = steps == SERVER_STEPS_MAX || (steps > 0 && rules.child.name == *parent);
-        if is_too_far {
-            return Some(rules.child);
-        }
-        find_missed_table(children, &rules.child.name, &next, steps + 1)
-    })
 }
 
 /// Returns the columns of each cascading foreign key that refers to the table's own key. Returns `None` if a self-referencing
@@ -292,38 +210,5 @@ mod tests {
         assert_eq!(of("C1"), Some([1].into()));
         assert_eq!(of("gone"), Some([0, 1].into()));
         assert_eq!(referenced(&parent, [table("child", &[("other", "c0")])].iter()), None);
-    }
-
-    /// Builds tables with one foreign key each, from tuples of table name, parent name and referential actions.
-    fn defined(tables: &[(&str, &str, &str)]) -> Vec<TableSchema> {
-        let made = |(of, parent, rules): &(&str, &str, &str)| TableSchema {
-            definition: crate::fixtures::parsed(&format!(
-                "CREATE TABLE `{of}` (\n  `c0` year,\n  `c1` year,\n  CONSTRAINT `fk` FOREIGN KEY (`c1`) REFERENCES `{parent}` (`c0`) {rules}\n) ENGINE=InnoDB"
-            )),
-            ..table(of, &[(parent, "c0")])
-        };
-        tables.iter().map(made).collect()
-    }
-
-    #[test]
-    fn detects_deep_and_recursive_cascades() {
-        const GOES: &str = "ON DELETE CASCADE";
-        const EMPTIES: &str = "ON DELETE SET NULL";
-        let found = |tables: &[(&str, &str, &str)]| {
-            let tables = [vec![table("p", &[])], defined(tables)].concat();
-            find_deep_cascade(&tables).map(|table| table.name.table.clone())
-        };
-        assert_eq!(found(&[("c", "p", GOES), ("g", "c", GOES)]), None);
-        assert_eq!(
-            found(&[("c", "p", GOES), ("g", "c", GOES), ("s", "g", EMPTIES)]),
-            Some("s".into())
-        );
-        assert_eq!(found(&[("c", "p", GOES), ("g", "c", EMPTIES), ("s", "g", GOES)]), None);
-        assert_eq!(found(&[("tree", "tree", EMPTIES)]), None);
-        assert_eq!(found(&[("tree", "tree", GOES)]), Some("tree".into()));
-        assert_eq!(
-            found(&[("c", "p", "ON UPDATE CASCADE"), ("g", "c", "ON UPDATE CASCADE")]),
-            None
-        );
     }
 }

@@ -33,7 +33,7 @@ pub enum Change {
         after: Option<PartialRow>,
     },
     /// An update or delete that cascaded to other rows on the source through foreign keys. The cascaded changes are not in the
-    /// binlog, so the target's engine repeats them.
+    /// binlog, so the sink repeats them.
     Cascade(Box<Change>),
 }
 

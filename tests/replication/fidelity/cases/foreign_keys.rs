@@ -1,5 +1,5 @@
 //! Foreign keys. Where the source logs their effects (from 9.6 on) each row event is applied as it is, and nothing happens twice; where
-//! it does not (`innodb_native_foreign_keys`, as every server before 9.6) the engine of the target does the same.
+//! it does not (`innodb_native_foreign_keys`, as every server before 9.6) the sink repeats them.
 
 use crate::replication::fidelity::case::Case;
 

@@ -29,6 +29,7 @@ use crate::sink::conflicts::row_conflict::{RowConflict, RowWriter, StaleWrite};
 use crate::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::sink::rows::apply_session::GroupFailure;
+use crate::sink::rows::cascade::PreparedCascade;
 use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::tables::shared;
 use crate::sink::target_tables::TargetTables;
@@ -578,8 +579,27 @@ impl<'a> ConflictResolver<'a> {
         Ok(())
     }
 
-    /// Returns whether the change was applied without a conflict.
+    /// Returns whether the change was applied without a conflict. Its cascade is repeated even if its row was stale or missing, unless
+    /// the target wins.
     async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
+        if !matches!(change, Change::Cascade(_)) {
+            return self.write_own_row(change, conflicts).await;
+        }
+        let table = self.tables.get(change.table())?.clone();
+        let session = self.committer.session().await?.session();
+        let changes = std::slice::from_ref(change);
+        let cascade = PreparedCascade::prepare(session, &table.cascade_keys, table.sql.table(), changes).await?;
+        let earlier_conflicts = conflicts.count;
+        let is_clean = self.write_own_row(change, conflicts).await?;
+        let conflict = conflicts.kept.back().filter(|_| conflicts.count > earlier_conflicts);
+        if conflict.is_none_or(|conflict| conflict.resolution.outcome != OnConflict::TargetWins) {
+            let uncompared = self.committer.committed().uncompared_tables();
+            cascade.run(self.committer.session().await?.session(), &uncompared).await?;
+        }
+        Ok(is_clean)
+    }
+
+    async fn write_own_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
         if let Some(id) = self.committer.committed().resyncing(change.table()) {
             let is_compared = self.state.replayed_gtid.is_empty();
             let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);

@@ -2,7 +2,7 @@
 //! source's row.
 //!
 //! Used by `replay` inside an open transaction, row by row in source order. Conflicting rows are read with locks, so that they
-//! are unchanged when the resolution commits. This module only follows the policy, and commits nothing.
+//! are unchanged when the resolution commits. This module only follows the policy. It repeats no cascade, and commits nothing.
 
 use std::time::Duration;
 
@@ -196,14 +196,7 @@ impl RowWriter<'_> {
     /// (docs/algorithms/resync.md#changes).
     pub(crate) async fn apply_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
         self.apply.session().execute("SAVEPOINT stale").await?;
-        let written = match self.write_over_stale(change, displacement).await {
-            // A stale child row can block a cascade. The child tables are compared after this one.
-            Err(error) if matches!(change, Change::Cascade(_)) && error.disposition() == Disposition::Fatal => {
-                self.apply.session().execute("ROLLBACK TO SAVEPOINT stale").await?;
-                self.write_over_stale(change.plain(), displacement).await?
-            }
-            written => written?,
-        };
+        let written = self.write_over_stale(change, displacement).await?;
         if written == StaleWrite::Blocked {
             self.apply.session().execute("ROLLBACK TO SAVEPOINT stale").await?;
         }
@@ -280,9 +273,9 @@ impl RowWriter<'_> {
     }
 
     /// Whether the target already has exactly the row that an insert or update produces. False for keyless tables and
-    /// cascades, where this cannot be determined.
+    /// partial images, where this cannot be determined.
     async fn has_result(&mut self, change: &Change) -> Result<bool, Error> {
-        let is_known = self.has_key() && !matches!(change, Change::Partial { .. } | Change::Cascade(_));
+        let is_known = self.has_key() && !matches!(change.plain(), Change::Partial { .. });
         let (true, (before, Some(after))) = (is_known, change.images()) else {
             return Ok(false);
         };
@@ -295,10 +288,10 @@ impl RowWriter<'_> {
     }
 
     /// Writes the effect of one change. If the server refuses a row event, the change is retried as SQL, which gives more
-    /// informative errors. A cascading change is not retried, because SQL may not perform the whole cascade.
+    /// informative errors.
     async fn attempt(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
         let limits = self.apply.limits().row_by_row();
-        let may_retry = self.table.needs_row_events() && !matches!(effect.in_order.first(), Some(Change::Cascade(_)));
+        let may_retry = self.table.needs_row_events();
         match self.run_in_source_zone(effect, check).await {
             Err(error) if may_retry && error.server_code().is_some() && error.disposition() == Disposition::Fatal => {
                 self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
@@ -325,7 +318,7 @@ impl RowWriter<'_> {
             events: Some(events.into()),
             ..self.table.clone()
         };
-        self.run(table.statements(effect, PREFER_SQL, self.apply.limits().row_by_row(), check)?)
+        self.run(table.own_statements(effect, PREFER_SQL, self.apply.limits().row_by_row(), check)?)
             .await
     }
 
@@ -333,7 +326,7 @@ impl RowWriter<'_> {
     async fn run_in_source_zone(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
         let table = self.table;
         let limits = self.apply.limits().row_by_row();
-        let statements = || table.statements(effect, PREFER_SQL, limits, check);
+        let statements = || table.own_statements(effect, PREFER_SQL, limits, check);
         let first = self.run(statements()?).await?;
         let zone = table.events.as_ref().and_then(|events| events.zone());
         let Some(zone) =
@@ -403,7 +396,7 @@ impl RowWriter<'_> {
         };
         let statements = self
             .table
-            .statements(&effect, PREFER_SQL, self.apply.limits(), RowCheck::Key)?;
+            .own_statements(&effect, PREFER_SQL, self.apply.limits(), RowCheck::Key)?;
         let attempt = if statements.iter().any(is_row_event) {
             self.run_in_source_zone(&effect, RowCheck::Key).await?
         } else {
@@ -638,10 +631,7 @@ impl RowWriter<'_> {
     async fn force_change(&mut self, change: &Change, blocking: &BlockingRows) -> Result<(), Error> {
         let (before, after) = change.images();
         let is_whole = !matches!(change.plain(), Change::Partial { after: Some(_), .. });
-        // Update an existing row in place, so that the storage engine performs the same cascade as on the source. Deleting and
-        // reinserting the row would cascade differently.
-        let is_cascading = matches!(change, Change::Cascade(_)) && blocking.own.is_some();
-        if is_whole && !is_cascading {
+        if is_whole {
             return self.force_row(change.table(), before, after, blocking).await;
         }
         if blocking.own.is_none() {

@@ -22,15 +22,13 @@ use peer_replication::scope::selection::target_schemas;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::connector::{Connector, Database};
+use crate::connector::Connector;
 use crate::credentials;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::meta_schema::TARGET_NAME;
 use crate::preflight::{WallClock, access, connections, pair, read_clock, settings};
 use crate::session::Session;
-use crate::sink::rows::apply_session::ApplySession;
-use crate::sink::tables::cascade_check;
 use crate::source::binlog::positions;
 
 /// Checks the target, using what the request says about the source, the job and other jobs.
@@ -63,11 +61,7 @@ pub fn check_target<'a>(
             .flat_map(|source| &source.tables)
             .map(|table| &table.target)
             .collect();
-        let named = tables
-            .iter()
-            .copied()
-            .chain(source.and_then(|source| source.deep_cascade.as_ref()));
-        credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
+        credentials::permit_schemas(endpoint, tables.iter().map(|table| table.schema.as_str()))?;
         let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
         target_details(&mut session, &grants, &tables, findings).await?;
         findings.push(target_sessions::check(&mut session, spec, &grants).await?);
@@ -91,7 +85,6 @@ pub fn check_target<'a>(
             let mut rings = [rings, question.rings.clone()].concat();
             rings.iter_mut().for_each(|ring| ring.hide_jobs(&question.visible));
             findings.push(circular::finding(spec, &rings));
-            findings.extend(deep_cascade(&mut session, endpoint, source).await?);
             findings.extend(left_out(source));
             findings.extend(dry_run::check(&mut session, spec, source, &grants).await?);
         }
@@ -167,24 +160,6 @@ async fn started_tables(session: &mut Session, spec: &JobSpec) -> BTreeSet<Strin
     );
     // The query fails if the meta schema does not exist, in which case there is no progress.
     session.rows(sql).await.unwrap_or_default().into_iter().collect()
-}
-
-/// Returns a failure if the job has a multi-level foreign key cascade that this target would not carry out completely.
-async fn deep_cascade(session: &mut Session, endpoint: &Database, source: &SourceFacts) -> Result<Option<Diagnostic>, Error> {
-    let Some(table) = &source.deep_cascade else { return Ok(None) };
-    let mut apply = ApplySession::connect(endpoint).await?;
-    let accepts_row_events = apply.accepts_row_events().await;
-    apply.close().await;
-    if accepts_row_events? {
-        return Ok(None);
-    }
-    match cascade_check::require_engine_cascades(session, table).await {
-        Err(Error::Unsuitable(refusal)) => Ok(Some(Diagnostic {
-            code: ErrorCode::IncompleteCascade,
-            ..*refusal
-        })),
-        other => other.map(|()| None),
-    }
 }
 
 fn left_out(source: &SourceFacts) -> Option<Diagnostic> {

@@ -18,6 +18,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
+use crate::sink::rows::cascade::PreparedCascade;
 use crate::sink::rows::load_data;
 use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
 use crate::sink::rows::row_events::{format_description, is_row_event};
@@ -34,7 +35,7 @@ const PACKET_STATEMENTS_MAX: usize = 16;
 const EMPTY_ROWS: u64 = 50_000;
 /// Restores the settings after a `CHANGES_SETTINGS` statement, in case a failure skipped the statement that normally restores
 /// them.
-const RESTORE_SETTINGS: &str = "SET SESSION time_zone = '+00:00', foreign_key_checks = 0";
+const RESTORE_SETTINGS: &str = "SET SESSION time_zone = '+00:00'";
 
 /// Settings to apply after a format description event. That event leaves the session without a GTID for its next transaction, so
 /// `gtid_next` must be reset. The settings also make a duplicate row in a row event an error.
@@ -247,7 +248,7 @@ impl ApplySession {
         statements: &[CheckedStatement],
         locked: &[TableName],
     ) -> Result<(), GroupFailure> {
-        let outcome = self.execute_packets(statements).await;
+        let outcome = self.execute_with_cascades(statements).await;
         self.with_settings_restored(statements, outcome).await?;
         self.check_tool_triggers(statements, locked)
             .await
@@ -278,8 +279,27 @@ impl ApplySession {
         outcome
     }
 
-    async fn execute_packets(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+    async fn execute_with_cascades(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
         let mut from = 0;
+        for (at, statement) in statements.iter().enumerate() {
+            let Some(parents) = &statement.cascade else { continue };
+            let failed = |error| GroupFailure::Statement {
+                at,
+                error: Some(error),
+                found: None,
+            };
+            self.execute_packets(&statements[..at], from).await?;
+            let preparing = PreparedCascade::prepare(&mut self.session, parents.keys(), &statement.table, parents.changes());
+            let cascade = Box::pin(preparing).await.map_err(failed)?;
+            from = at + 1 + parents.statements();
+            self.execute_packets(&statements[..from], at + 1).await?;
+            cascade.run(&mut self.session, &[]).await.map_err(failed)?;
+        }
+        self.execute_packets(statements, from).await
+    }
+
+    /// Runs the statements from index `from` on.
+    async fn execute_packets(&mut self, statements: &[CheckedStatement], mut from: usize) -> Result<(), GroupFailure> {
         while from < statements.len() {
             if statements[from].sql.len() >= self.packet_bytes_max {
                 self.execute_long(from, &statements[from]).await?;

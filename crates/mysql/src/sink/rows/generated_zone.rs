@@ -18,7 +18,13 @@ use crate::sink::rows::packet::CHANGES_SETTINGS;
 use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 
 pub(crate) const COMPARISON: &str = "comparison of generated columns";
-const BACK_TO_UTC: &str = "SET SESSION time_zone = '+00:00'";
+
+/// Returns the statement that sets the session's time zone to `offset` minutes east of UTC.
+pub(super) fn set_time_zone(offset: i32) -> String {
+    let sign = if offset < 0 { '-' } else { '+' };
+    let minutes = offset.abs();
+    format!("SET SESSION time_zone = '{sign}{:02}:{:02}'", minutes / 60, minutes % 60)
+}
 
 #[derive(Debug)]
 pub(crate) struct GeneratedZone {
@@ -88,13 +94,10 @@ impl GeneratedZone {
     /// Returns the statements that set the time zone before a row event statement and reset it afterwards; `None` for UTC.
     pub(crate) fn frame(&self, table: &Arc<GroupTable>) -> Option<[CheckedStatement; 2]> {
         let offset = Some(self.offset()).filter(|offset| *offset != 0)?;
-        let sign = if offset < 0 { '-' } else { '+' };
-        let minutes = offset.abs();
         let statement = |sql: String, operation| CheckedStatement::new(sql, 0, table, operation);
-        let set = format!("SET SESSION time_zone = '{sign}{:02}:{:02}'", minutes / 60, minutes % 60);
         Some([
-            statement(set, CHANGES_SETTINGS),
-            statement(BACK_TO_UTC.into(), "return to UTC"),
+            statement(set_time_zone(offset), CHANGES_SETTINGS),
+            statement(set_time_zone(0), "return to UTC"),
         ])
     }
 
@@ -109,9 +112,6 @@ impl GeneratedZone {
         if self.is_abandoned.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
-        // Rows in `present` must exist and have the source's values. Rows in `earlier` must have those values only if they still
-        // exist, because a later cascade may have deleted them or changed their keys. Rows of a keyless table also go into
-        // `earlier`, because duplicates make their count unpredictable.
         let has_key = sql.table().schema.key.is_some();
         let identity = |row: &Row| {
             if has_key {
@@ -121,7 +121,6 @@ impl GeneratedZone {
             }
         };
         let mut present = BTreeMap::<String, &Row>::new();
-        let mut earlier = BTreeMap::new();
         for row in effect.updates.iter().map(|(_, after)| after).chain(&effect.inserts) {
             present.insert(identity(row)?, row);
         }
@@ -130,7 +129,6 @@ impl GeneratedZone {
             for row in before.into_iter().chain(after) {
                 let key = identity(row)?;
                 present.remove(&key);
-                earlier.remove(&key);
             }
             let is_identified = match (change.plain(), &sql.table().schema.key) {
                 (Change::Partial { after: Some(after), .. }, Some(key)) => key.columns.iter().all(|at| after.has(*at)),
@@ -139,20 +137,16 @@ impl GeneratedZone {
             if let Some(after) = after.filter(|_| is_identified) {
                 present.insert(identity(after)?, after);
             }
-            if matches!(change, Change::Cascade(_)) {
-                earlier.append(&mut present);
-            }
-        }
-        if !has_key {
-            earlier.append(&mut present);
         }
         let mut required = Vec::new();
         let mut forbidden = Vec::new();
         for (key, row) in present {
-            required.push(format!("{key} AND {}", self.equality(sql, row)?));
-        }
-        for (key, row) in earlier {
-            forbidden.push(format!("{key} AND NOT ({})", self.equality(sql, row)?));
+            // In a keyless table, duplicates make the number of matching rows unpredictable.
+            if has_key {
+                required.push(format!("{key} AND {}", self.equality(sql, row)?));
+            } else {
+                forbidden.push(format!("{key} AND NOT ({})", self.equality(sql, row)?));
+            }
         }
         let longest = required.iter().chain(&forbidden).map(String::len).max().unwrap_or_default();
         // In a keyless table each statement scans the whole table, so use as few statements as possible.

@@ -1,6 +1,7 @@
 //! Writes row changes and copied rows: as SQL statements, row events or LOAD DATA.
 
 pub(crate) mod apply_session;
+pub(crate) mod cascade;
 pub(crate) mod chunk_rows;
 pub(crate) mod generated_zone;
 mod json_literal;

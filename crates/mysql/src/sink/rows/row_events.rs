@@ -1,11 +1,7 @@
 //! Writes row changes as row events in a BINLOG statement, so that the server parses no SQL and builds no expressions.
 //!
-//! Used by `target_tables`. The server reports an error for a duplicate or missing row, and a failed statement has no effect. Row
-//! events also do two things that SQL cannot, just as on a native replica:
-//!
-//! - InnoDB cascades from an event to any depth. For SQL statements, MySQL 9.6 and later stops deep cascades early and leaves
-//!   orphaned rows (`peer_schema::row::cascade`).
-//! - A warning in a generated column or a functional index does not reject the row.
+//! Used by `target_tables`. The server reports an error for a duplicate or missing row, and a failed statement has no effect. Unlike
+//! with SQL, a warning in a generated column or a functional index does not reject the row.
 //!
 //! The server computes generated columns itself even if an event holds their values (tried on 8.0.33 and 9.7.4), so images omit
 //! them. The exceptions are MySQL 5.7 and MariaDB, whose images must include generated values.
@@ -77,10 +73,7 @@ pub(crate) fn is_row_event(statement: &CheckedStatement) -> bool {
 /// Which changes of a table are sent as row events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Usage {
-    /// Use events only for cascading changes. This applies if the target table has extra columns. It also applies if the table
-    /// has a generated column that references no other column, because the server does not compute such a column for an event.
-    Cascades,
-    /// Use events for cascading changes. If the table has generated columns or functional indexes, use events for all changes.
+    /// Use events only if the table has generated columns or functional indexes.
     Necessary,
     /// Like `Necessary`, but also use events whenever they are faster than SQL.
     Preferred,
@@ -94,9 +87,7 @@ pub struct RowEvents {
     sql: Arc<TableSql>,
     /// Body of the table map, which describes the target's table.
     map: Vec<u8>,
-    /// For each target column, its ordinal on the source.
-    ordinals: Vec<Option<usize>>,
-    /// The columns that events can set: not generated, and encoded identically on both sides.
+    /// The columns that events can set.
     settable: Bytes,
     /// The columns by which events find a row: the settable columns, and generated columns of the key.
     findable: Bytes,
@@ -122,45 +113,36 @@ impl RowEvents {
     pub(crate) fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
         let schema = &sql.table().schema;
         let wanted = &schema.columns;
-        let ordinal = |column: &Column| wanted.iter().position(|other| is_same_name(&other.name, &column.name));
-        let ordinals: Vec<Option<usize>> = found.iter().map(ordinal).collect();
+        let is_identical = |(one, other): (&Column, &Column)| {
+            is_same_name(&one.name, &other.name)
+                && (&one.kind, &one.charset, one.is_generated) == (&other.kind, &other.charset, other.is_generated)
+        };
         let is_compressed = schema.definition.columns.iter().any(|column| column.is_compressed);
-        if is_compressed || !ordinals.iter().flatten().copied().eq(0..wanted.len()) {
+        if is_compressed || found.len() != wanted.len() || !found.iter().zip(wanted).all(is_identical) {
             return None;
         }
-        let shared = found.iter().zip(&ordinals).filter(|(_, ordinal)| ordinal.is_some());
-        let is_identical = |((one, _), other): ((&Column, _), &Column)| {
-            (&one.kind, &one.charset, one.is_generated) == (&other.kind, &other.charset, other.is_generated)
-        };
-        let identical: Vec<bool> = shared.zip(wanted).map(is_identical).collect();
         let gives_generated = sql.flavor().needs_generated_in_events();
         // In a keyless table, MariaDB compares every column to find a row.
         let is_key = |at: usize| schema.key.as_ref().map_or(gives_generated, |key| key.columns.contains(&at));
         let has_generated = wanted.iter().any(|column| column.is_generated);
-        if gives_generated
-            && found.iter().any(|column| column.is_generated)
-            && (found.len() != wanted.len() || identical.contains(&false))
-        {
-            return None;
-        }
         let is_set = |at: usize| gives_generated || !wanted[at].is_generated;
         let mut generated = schema
             .definition
             .columns
             .iter()
             .filter_map(|column| column.generated.as_ref());
-        let usage = if has_generated && generated.any(|own| own.expression.columns().next().is_none()) {
-            Usage::Cascades
-        } else if found == wanted.as_slice() {
+        // For an event, the server does not compute a generated column that references no other column.
+        if has_generated && generated.any(|own| own.expression.columns().next().is_none()) {
+            return None;
+        }
+        let usage = if found == wanted.as_slice() {
             Usage::Preferred
-        } else if found.len() == wanted.len() && !identical.contains(&false) {
-            Usage::Necessary
         } else {
-            Usage::Cascades
+            Usage::Necessary
         };
         let has_functional_index = schema.definition.indexes.iter().any(Index::is_functional);
         // An index entry can only be found in the time zone in which it was written.
-        let may_change_zone = has_generated && !has_functional_index && usage > Usage::Cascades;
+        let may_change_zone = has_generated && !has_functional_index;
         Some(Self {
             sql: Arc::clone(sql),
             zone: may_change_zone
@@ -168,11 +150,10 @@ impl RowEvents {
                 .flatten()
                 .map(Arc::new),
             map: table_map(schema, found)?,
-            settable: bitmap(wanted.len(), |at| identical[at] && is_set(at)),
-            findable: bitmap(wanted.len(), |at| identical[at] && (!wanted[at].is_generated || is_key(at))),
-            is_verbatim: usage > Usage::Cascades && !has_generated,
+            settable: bitmap(wanted.len(), is_set),
+            findable: bitmap(wanted.len(), |at| !wanted[at].is_generated || is_key(at)),
+            is_verbatim: !has_generated,
             has_expressions: has_generated || has_functional_index,
-            ordinals,
             usage,
         })
     }
@@ -189,7 +170,7 @@ impl RowEvents {
     /// Returns a converter for values that SQL refuses. `current` holds the columns that the target has now. Returns `None` unless they
     /// store values exactly as the source's do.
     pub(crate) fn for_refused_values(&self, current: &[Column]) -> Option<Self> {
-        let events = Self::for_columns(&self.sql, current).filter(|events| events.usage >= Usage::Necessary)?;
+        let events = Self::for_columns(&self.sql, current)?;
         Some(Self {
             usage: Usage::Always,
             zone: self.zone.clone(),
@@ -203,7 +184,7 @@ impl RowEvents {
 
     /// Returns whether all changes should be sent as events, however few there are.
     pub(crate) fn are_required(&self) -> bool {
-        self.usage == Usage::Always || (self.usage >= Usage::Necessary && self.has_expressions)
+        self.usage == Usage::Always || self.has_expressions
     }
 
     pub(crate) fn zone(&self) -> Option<&GeneratedZone> {
@@ -264,8 +245,8 @@ impl RowEvents {
         Ok(is_packed.then(|| packing.finish()))
     }
 
-    /// Returns the statements for changes, in source order. Cascading changes are sent as events wherever possible. Other changes
-    /// are sent as events only if `is_wanted` is true. Everything else is sent as SQL.
+    /// Returns the statements for changes, in source order and without their cascades. They are sent as events only if `is_wanted`
+    /// is true, and otherwise as SQL.
     pub(crate) fn in_order(
         &self,
         changes: &[Change],
@@ -274,7 +255,7 @@ impl RowEvents {
         check: RowCheck,
     ) -> Result<Vec<CheckedStatement>, Error> {
         let mut packing = EventPacker::new(self, limits);
-        for change in changes {
+        for change in changes.iter().map(Change::plain) {
             // Only events are written in the source's time zone. If SQL must find the old row, an event inserts the new one.
             if self.zone.is_some()
                 && !self.prefers_event(change, check)
@@ -286,8 +267,7 @@ impl RowEvents {
                     .extend(self.in_order(&halves, is_wanted, limits, check)?);
                 continue;
             }
-            let cascades = matches!(change, Change::Cascade(_));
-            let columns = if cascades || (is_wanted && self.prefers_event(change, check)) {
+            let columns = if is_wanted && self.prefers_event(change, check) {
                 self.columns_of(change)?
             } else {
                 None
@@ -302,7 +282,6 @@ impl RowEvents {
                     self.sql
                         .partial(before, Some(&documents), RowCheck::Key, packing.end_statement())?;
                 }
-                packing.set_cascading(cascades);
                 let (before, after) = change.images();
                 if packing.push_rows(&columns, before, after)? {
                     continue;
@@ -313,7 +292,7 @@ impl RowEvents {
         Ok(packing.finish())
     }
 
-    /// Returns whether a change that does not cascade is better sent as an event.
+    /// Returns whether a change is better sent as an event.
     fn prefers_event(&self, change: &Change, check: RowCheck) -> bool {
         let table = self.table();
         let is_partial = matches!(change, Change::Partial { .. });
@@ -327,15 +306,11 @@ impl RowEvents {
         }
     }
 
-    pub(crate) fn can_express(&self, change: &Change) -> Result<bool, Error> {
-        Ok(self.columns_of(change)?.is_some())
-    }
-
     /// Returns the columns to include in a change's event. Returns `None` if an event would be unable to find the row or to set
     /// one of the changed columns.
     fn columns_of(&self, change: &Change) -> Result<Option<Columns>, Error> {
         let (before, after) = change.images();
-        let (old_image, new_image) = match change.plain() {
+        let (old_image, new_image) = match change {
             Change::Partial { before, after, .. } => (Some(before), after.as_ref()),
             _ => (None, None),
         };
@@ -349,19 +324,6 @@ impl RowEvents {
                 .all(|at| is_old(*at))
         {
             return Ok(None);
-        }
-        if let (Some(before), Some(after), Usage::Cascades) = (before, after, self.usage) {
-            let old = self.sql.split(before)?;
-            let new = self.sql.split(after)?;
-            let changes = |at: usize| has(new_image, at) && (!has(old_image, at) || old[at] != new[at]);
-            if self
-                .sql
-                .written()
-                .iter()
-                .any(|at| changes(*at) && !is_set(&self.settable, *at))
-            {
-                return Ok(None);
-            }
         }
         let documents = self.json_changes(change)?;
         let is_document = |at: usize| documents.as_ref().is_some_and(|(_, image)| image.has(at));
@@ -381,7 +343,7 @@ impl RowEvents {
             before,
             after: Some(after),
             ..
-        } = change.plain()
+        } = change
         else {
             return Ok(None);
         };
@@ -428,8 +390,6 @@ struct EventPacker<'a> {
     events: Vec<u8>,
     /// The event being built: its columns and its start offset.
     open: Option<(Columns, usize)>,
-    /// Whether the following rows are applied with foreign key checks enabled.
-    is_cascading: bool,
     /// Reused for the images of one row.
     images: Vec<u8>,
 }
@@ -443,14 +403,7 @@ impl<'a> EventPacker<'a> {
             statements: Vec::new(),
             events: Vec::new(),
             open: None,
-            is_cascading: false,
             images: Vec::new(),
-        }
-    }
-
-    fn set_cascading(&mut self, is_cascading: bool) {
-        if std::mem::replace(&mut self.is_cascading, is_cascading) != is_cascading {
-            self.end_event();
         }
     }
 
@@ -494,7 +447,7 @@ impl<'a> EventPacker<'a> {
         Ok(is_packed)
     }
 
-    /// Adds the change of one row. Returns false if it is too large for a statement. A cascade is added whatever its size.
+    /// Adds the change of one row. Returns false if it is too large for a statement.
     fn push(&mut self, columns: &Columns, images: &[&[u8]]) -> bool {
         let bytes: usize = images.iter().map(|image| image.len()).sum();
         let is_open = self.open.as_ref().is_some_and(|(open, _)| open == columns);
@@ -502,7 +455,7 @@ impl<'a> EventPacker<'a> {
         if !self.events.is_empty() && self.events.len() + head + bytes > self.bytes_max {
             self.end_statement();
         }
-        if self.events.is_empty() && self.head_bytes() + bytes > self.bytes_max && !self.is_cascading {
+        if self.events.is_empty() && self.head_bytes() + bytes > self.bytes_max {
             return false;
         }
         if self.open.as_ref().is_none_or(|(open, _)| open != columns) {
@@ -521,7 +474,7 @@ impl<'a> EventPacker<'a> {
     /// Returns the number of bytes that precede an event's rows, including the table map.
     fn head_bytes(&self) -> usize {
         // Table id, flags, length of the extra data, number of columns, two bitmaps.
-        HEADER_BYTES * 2 + self.of.map.len() + 13 + 2 * self.of.ordinals.len().div_ceil(8)
+        HEADER_BYTES * 2 + self.of.map.len() + 13 + 2 * self.of.columns().div_ceil(8)
     }
 
     fn begin_event(&mut self, columns: &Columns) {
@@ -532,13 +485,12 @@ impl<'a> EventPacker<'a> {
         };
         push_event(&mut self.events, TABLE_MAP, &[&self.of.map]);
         self.open = Some((columns.clone(), self.events.len()));
-        let flags = ENDS_STATEMENT | if self.is_cascading { 0 } else { NO_FOREIGN_KEY_CHECKS };
+        let flags = ENDS_STATEMENT | NO_FOREIGN_KEY_CHECKS;
         push_event(&mut self.events, kind, &[&TABLE_ID, &flags.to_le_bytes(), &NO_EXTRA_DATA]);
-        let ordinals = &self.of.ordinals;
-        push_packed(&mut self.events, ordinals.len());
+        push_packed(&mut self.events, self.of.columns());
         for present in [&columns.0, &columns.1].into_iter().flatten() {
-            let is_present = |at: usize| ordinals[at].is_some_and(|ordinal| is_set(present, ordinal));
-            self.events.extend_from_slice(&bitmap(ordinals.len(), is_present));
+            let is_present = |at: usize| is_set(present, at);
+            self.events.extend_from_slice(&bitmap(self.of.columns(), is_present));
         }
     }
 
@@ -721,23 +673,14 @@ mod tests {
     }
 
     #[test]
-    fn wider_table_accepts_cascade_on_matching_columns() {
+    fn wider_table_accepts_no_events() {
         let table = table_with_key();
         let mut found = table.columns.clone();
         found[1].kind = ColumnKind::Int {
             bytes: 8,
             unsigned: false,
         };
-        found.insert(0, Column::new("extra", ColumnKind::Year));
         let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table))));
-        let events = RowEvents::for_columns(&sql, &found).expect("the columns are in order");
-        let update = |after| Change::Update {
-            table: SchemaId(0),
-            before: row(1, 1),
-            after,
-        };
-        assert!(!events.are_preferred());
-        assert!(events.can_express(&update(row(2, 1))).unwrap());
-        assert!(!events.can_express(&update(row(2, 2))).unwrap());
+        assert!(RowEvents::for_columns(&sql, &found).is_none());
     }
 }

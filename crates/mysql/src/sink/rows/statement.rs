@@ -8,10 +8,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use peer_replication::apply::cascade::CascadeKeys;
 use peer_replication::apply::{GroupTable, RowCheck, TableEffect};
 use peer_schema::json::stored_text;
 use peer_schema::quote;
-use peer_schema::row::{Row, ValueError};
+use peer_schema::row::{Change, Row, ValueError};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{ColumnKind, ColumnRole};
 
@@ -70,9 +71,46 @@ pub struct CheckedStatement {
     /// The number of ENUM error values that the statement stores. If there are any, it has IGNORE, and raises one warning for each.
     /// Any further warning, except about deprecated syntax, is an error that IGNORE has hidden.
     pub empty_enums: usize,
+    /// If set, this entry has no SQL of its own. It announces a cascade, whose statements depend on the rows that it finds.
+    pub(crate) cascade: Option<Arc<CascadingChanges>>,
+}
+
+/// One update, or several deletes from one table, whose cascade must be repeated.
+#[derive(Debug)]
+pub(crate) struct CascadingChanges {
+    keys: Arc<CascadeKeys>,
+    changes: Vec<Change>,
+    statements: usize,
+}
+
+impl CascadingChanges {
+    pub(super) fn keys(&self) -> &CascadeKeys {
+        &self.keys
+    }
+
+    pub(super) fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    /// Returns how many of the following statements write the changes themselves.
+    pub(super) fn statements(&self) -> usize {
+        self.statements
+    }
 }
 
 impl CheckedStatement {
+    /// Creates the entry that precedes the `statements` that write these changes.
+    pub(crate) fn cascade(table: &Arc<GroupTable>, keys: Arc<CascadeKeys>, changes: Vec<Change>, statements: usize) -> Self {
+        Self {
+            cascade: Some(Arc::new(CascadingChanges {
+                keys,
+                changes,
+                statements,
+            })),
+            ..Self::new(String::new(), ANY_COUNT, table, "cascade")
+        }
+    }
+
     /// Creates a statement that is not attributed to a single row.
     pub(crate) fn new(sql: String, expected: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
         Self {
@@ -82,6 +120,7 @@ impl CheckedStatement {
             operation,
             key: None,
             empty_enums: 0,
+            cascade: None,
         }
     }
 }
@@ -445,6 +484,7 @@ impl TableSql {
                     operation: form.operation,
                     key,
                     empty_enums,
+                    cascade: None,
                 });
                 *in_statement = 0;
             }

@@ -1,6 +1,5 @@
 //! Creates and prepares the tables of a job in the target: definitions, indexes, triggers and AUTO_INCREMENT counters.
 
-pub(crate) mod cascade_check;
 pub(crate) mod contracts;
 pub mod counters;
 pub mod create;

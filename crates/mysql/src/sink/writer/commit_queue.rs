@@ -218,9 +218,6 @@ impl CommitQueue {
 
     /// Starts executing a transaction, which commits after all that were submitted before it.
     pub(crate) async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
-        if let Work::Group(group) = &work {
-            writer.table_manager().check_cascades(group).await?;
-        }
         self.sample_load(writer.committer.owner()).await?;
         let session = self.connection(writer.committer.owner()).await?;
         let mut next = match self.newest() {

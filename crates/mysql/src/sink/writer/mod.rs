@@ -45,7 +45,6 @@ impl<'a> TransactionWriter<'a> {
             return Box::pin(self.committer.commit_position(next, group.commit_us)).await;
         }
         self.table_manager().prepare_row_events().await?;
-        self.table_manager().check_cascades(group).await?;
         let statements = self
             .tables
             .statements(group, GROUP_ROWS_MIN, self.committer.limits().await?)?;

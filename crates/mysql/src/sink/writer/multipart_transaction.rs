@@ -67,9 +67,6 @@ impl<'a> MultipartTransaction<'a> {
         };
         let statements = self.writer.tables.statements(&part, 1, limits)?;
         self.complete().await?;
-        if let Err(error) = self.writer.table_manager().check_cascades(&part).await {
-            return Err(self.writer.committer.abort(GroupFailure::Other(error)).await);
-        }
         if self.state.limits.replace(limits).is_none() {
             let next = self.writer.committer.committed().after(&part);
             self.writer.committer.write_origin_mark(&next).await?;

@@ -320,7 +320,7 @@ impl Scope {
     /// Returns the foreign keys through which an unlogged cascade from `table` may reach the job's tables without being repeated
     /// on the target. `covered` is the transaction, if its changes to `table` are ignored because the copy includes them.
     ///
-    /// A server that logs its own cascades still omits those of the row events that it applies for another job or as a replica.
+    /// A server that logs its own cascades still omits those of the row events that it applies as a replica.
     /// The job was not checked for that case. On any other server it was, so the result is empty.
     pub(super) fn lost_cascades(&self, table: &TableName, covered: Option<&TransactionId>) -> Vec<(TableName, ForeignKey)> {
         if self.has_unlogged_cascades {

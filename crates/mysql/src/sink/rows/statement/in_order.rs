@@ -18,12 +18,11 @@ use peer_schema::table::ColumnKind;
 
 use crate::error::Error;
 use crate::sink::rows::literal;
-use crate::sink::rows::packet::CHANGES_SETTINGS;
 use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, TableSql};
 use crate::sink::rows::statement_template::with_ignore;
 
 impl TableSql {
-    /// Appends the statements for one change.
+    /// Appends the statements for one change, without its cascade.
     pub(crate) fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         match change {
             Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
@@ -37,7 +36,7 @@ impl TableSql {
                     statements.push(self.overwrite(before, after, check)?);
                 }
             }
-            Change::Cascade(change) => self.cascading(change, check, statements)?,
+            Change::Cascade(change) => self.in_order(change, check, statements)?,
             Change::Partial { before, after, .. } => self.partial(before, after.as_ref(), check, statements)?,
         }
         Ok(())
@@ -85,28 +84,6 @@ impl TableSql {
             }
             after => self.partial(before, after, check, statements),
         }
-    }
-
-    /// Applies a change that must cascade as it did on the source. The change is always written as a single statement, because
-    /// deleting and reinserting the row would lose its child rows.
-    fn cascading(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
-        // The session has foreign key checks off. Enable them with `SET`, because MySQL 5.7 and MariaDB ignore a `SET_VAR`
-        // hint.
-        let checks = |value: u8| {
-            CheckedStatement::new(
-                format!("SET SESSION foreign_key_checks = {value}"),
-                0,
-                &self.table,
-                CHANGES_SETTINGS,
-            )
-        };
-        statements.push(checks(1));
-        match change {
-            Change::Update { before, after, .. } => statements.push(self.overwrite(before, after, check)?),
-            other => self.in_order(other, check, statements)?,
-        }
-        statements.push(checks(0));
-        Ok(())
     }
 
     /// Sets every column of one row.
@@ -157,6 +134,7 @@ impl TableSql {
             operation,
             key: Some(self.key_text(row)?),
             empty_enums: 0,
+            cascade: None,
         })
     }
 
@@ -313,40 +291,5 @@ mod tests {
         let expected = "UPDATE `s`.`t` SET `c1` = JSON_REPLACE(JSON_ARRAY_INSERT(JSON_REMOVE(`c1`, '$.a'), '$[0]', \
                         CAST('true' AS JSON)), '$.b', CAST('false' AS JSON)), `c2` = `c2` WHERE (`c0` = 9) LIMIT 1";
         assert_eq!(found, [expected]);
-    }
-
-    #[test]
-    fn cascade_runs_with_foreign_key_checks() {
-        let layout = RowLayout::new(&table());
-        let row = |key: u8| layout.build(&[Some(&[key]), Some(&[4, 0]), None]).unwrap();
-        let moved = Change::Cascade(Box::new(Change::Update {
-            table: SchemaId(0),
-            before: row(9),
-            after: row(8),
-        }));
-        let gone = Change::Cascade(Box::new(Change::Delete {
-            table: SchemaId(0),
-            before: row(8),
-        }));
-        let sql = TableSql::new(Arc::new(GroupTable::new(table())));
-        let mut statements = Vec::new();
-        for change in [moved, gone] {
-            sql.in_order(&change, RowCheck::Key, &mut statements).unwrap();
-        }
-        let found: Vec<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
-        let expected = [
-            "UPDATE `s`.`t` SET `c0` = 8, `c1` = CAST('null' AS JSON), `c2` = NULL WHERE (`c0` = 9) LIMIT 1",
-            "DELETE FROM `s`.`t` WHERE (`c0` = 8) LIMIT 1",
-        ];
-        let expected = expected
-            .map(|sql| {
-                [
-                    "SET SESSION foreign_key_checks = 1",
-                    sql,
-                    "SET SESSION foreign_key_checks = 0",
-                ]
-            })
-            .concat();
-        assert_eq!(found, expected);
     }
 }

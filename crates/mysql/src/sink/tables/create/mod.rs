@@ -72,11 +72,10 @@ pub(crate) async fn ensure(
     Ok(false)
 }
 
-/// Checks that an existing table can store the source's rows and repeat its cascades.
+/// Checks that an existing table can store the source's rows.
 pub(crate) async fn require_suitable(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
     require_innodb(session, &table.name).await?;
-    compare(session, table).await?;
-    require_foreign_keys(session, table).await
+    compare(session, table).await
 }
 
 /// Returns how a table's existing rows are handled before its copy. Returns `ExistingRowsAction::None` if the table is missing or if the job
@@ -159,38 +158,6 @@ pub(crate) fn require_features(table: &TableSchema, server: ServerVersion) -> Re
 /// default schema. Without a default schema, the error would only say that no schema is selected.
 pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
-}
-
-/// Checks that the target has the foreign keys whose cascades the source does not log. The target's storage engine needs these
-/// keys to repeat the cascades.
-async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
-    if !table.has_unlogged_cascades() {
-        return Ok(());
-    }
-    let name = &table.name;
-    let found = inspect::definition(session, name).await?.unwrap_or_default();
-    let Some(key) = table
-        .definition
-        .cascading_keys()
-        .find(|key| !found.cascading_keys().any(|other| other.is_equivalent(key)))
-    else {
-        return Ok(());
-    };
-    let constraint = &key.name;
-    let key = key.body_sql(&name.schema);
-    Err(Error::unsuitable(
-        format!("table {name} on the target"),
-        format!(
-            "no foreign key that matches `{constraint}` on the source; the target needs this foreign key because the source does \
-             not log cascaded changes"
-        ),
-        format!("the same foreign key: {key}"),
-        Action::sql(format!(
-            "ALTER TABLE {} ADD CONSTRAINT {} {key}",
-            quote::table(name),
-            quote::identifier(constraint)
-        )),
-    ))
 }
 
 /// Refuses an existing table whose rows would not commit and roll back together with the job's progress.

@@ -1,0 +1,252 @@
+//! Repeats an unlogged cascade with SQL on the job's own tables (docs/decisions/0019-cascades.md).
+//!
+//! `peer_replication::apply::cascade` decides the steps. Like InnoDB, the walk changes a row before its children, so it ends even if
+//! rows reference each other. It reads child rows only if the cascade continues through them, one page for each level.
+
+mod child_sql;
+
+use std::collections::BTreeSet;
+
+use futures_util::future::BoxFuture;
+use mysql_async::prelude::Queryable;
+use peer_replication::apply::GroupTable;
+use peer_replication::apply::cascade::{CascadeKeys, CascadeStep, NewValues, RowImpact};
+use peer_replication::diagnostic::{Disposition, Remedy};
+use peer_schema::row::{Change, Row};
+use peer_schema::table::SchemaId;
+use tracing::{debug, warn};
+
+use self::child_sql::{ChildSql, ROWS_PER_WRITE};
+use crate::error::Error;
+use crate::session::Session;
+use crate::session_settings::strict_mode;
+use crate::sink::rows::generated_zone::set_time_zone;
+use crate::sink::rows::packet::ROWS_TIMEOUT;
+
+/// Duplicate value in a unique key.
+const DUPLICATE: u16 = 1062;
+/// Limits the pages in memory. InnoDB rejects a cascade of more than 15 levels, but it may reach the same rows by a shorter path.
+const DEPTH_MAX: usize = 64;
+/// InnoDB does not validate the rows to which it cascades, so a warning in a generated column must not reject them here.
+const LENIENT_MODE: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'";
+
+/// The cascade of one update, or of several deletes from one table.
+#[derive(Debug)]
+pub(crate) struct PreparedCascade<'a> {
+    keys: &'a CascadeKeys,
+    impact: RowImpact,
+    /// The before images, with all referenced columns.
+    parents: Vec<Row>,
+}
+
+impl<'a> PreparedCascade<'a> {
+    /// Reads the referenced values that partial images lack. Call it before the changes are written; there must be at least one.
+    pub(crate) async fn prepare(
+        session: &mut Session,
+        keys: &'a CascadeKeys,
+        table: &GroupTable,
+        changes: &[Change],
+    ) -> Result<Self, Error> {
+        let bad_row = |error| Error::bad_row(&table.schema.name, error);
+        let referenced = keys.referenced_columns(changes[0].table());
+        let mut parents = Vec::new();
+        for change in changes {
+            match change.plain() {
+                Change::Partial { before, .. } if !referenced.iter().all(|at| before.has(*at)) => {
+                    let sql = ChildSql::new(table, session.flavor());
+                    let known = (0..table.schema.columns.len()).filter(|at| before.has(*at)).collect();
+                    let condition = sql.row_conditions(std::slice::from_ref(&before.row), &known)?.concat();
+                    let stored = read(session, &sql, &referenced, &condition, 1).await?;
+                    let below = stored.first().unwrap_or(&before.row);
+                    parents.push(before.overlay(below, &table.layout).map_err(bad_row)?);
+                }
+                change => parents.extend(change.rows().next().cloned()),
+            }
+        }
+        let impact = RowImpact::new(table, &changes[0], &parents[0]).map_err(bad_row)?;
+        Ok(Self { keys, impact, parents })
+    }
+
+    /// Changes the child rows, after their parents were written. A table in `uncompared` may reject its changes, because all its rows
+    /// and those of its children have yet to be compared with the source.
+    pub(crate) async fn run(&self, session: &mut Session, uncompared: &[SchemaId]) -> Result<(), Error> {
+        let mut walk = Walk {
+            session,
+            keys: self.keys,
+            uncompared,
+            is_row_by_row: self.keys.depends_on_row_order(self.impact.table()),
+        };
+        walk.descend(&self.impact, &self.parents, 0).await
+    }
+}
+
+struct Walk<'a> {
+    session: &'a mut Session,
+    keys: &'a CascadeKeys,
+    uncompared: &'a [SchemaId],
+    is_row_by_row: bool,
+}
+
+impl Walk<'_> {
+    /// Changes the descendants of `parents`, which hold the values from before `impact`.
+    fn descend<'b>(&'b mut self, impact: &'b RowImpact, parents: &'b [Row], depth: usize) -> BoxFuture<'b, Result<(), Error>> {
+        Box::pin(async move {
+            for step in self.keys.steps(impact) {
+                let table = &step.child().schema.name;
+                let is_uncompared = self.uncompared.contains(&step.impact().table());
+                match self.follow(&step, impact, parents, depth).await {
+                    Err(error) if is_uncompared && error.disposition() == Disposition::Fatal => {
+                        debug!(%table, "stale rows reject a cascade, which is left to the resynchronization");
+                    }
+                    Err(error) if error.server_code() == Some(DUPLICATE) => {
+                        return Err(cannot_follow(&step, "cascades a unique value that another row already has"));
+                    }
+                    outcome => outcome.map_err(|error| error.with_table(table))?,
+                }
+            }
+            Ok(())
+        })
+    }
+
+    async fn follow(&mut self, step: &CascadeStep<'_>, impact: &RowImpact, parents: &[Row], depth: usize) -> Result<(), Error> {
+        let child = step.child();
+        let sql = ChildSql::new(child, self.session.flavor());
+        let Some(columns) = step.columns() else {
+            if self.session.exists(sql.any_row("TRUE")).await? {
+                return Err(cannot_follow(step, "references a column that its parent table lacks"));
+            }
+            return Ok(());
+        };
+        let values = parents.iter().filter_map(|row| step.child_values(row, impact).transpose());
+        let values = values.collect::<Result<Vec<_>, _>>();
+        let conditions = sql.conditions(&columns, &values.map_err(|error| Error::bad_row(&child.schema.name, error))?)?;
+        let new_values = step.impact().new_values();
+        let is_last = self.keys.steps(step.impact()).is_empty();
+        for condition in conditions {
+            let condition = sql.without_updated_rows(condition, new_values)?;
+            if is_last {
+                self.write(&sql, &condition, new_values).await?;
+            } else {
+                self.write_and_descend(step, &sql, &condition, depth).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the rows that match `condition` page by page. A changed row no longer matches.
+    async fn write_and_descend(
+        &mut self,
+        step: &CascadeStep<'_>,
+        sql: &ChildSql<'_>,
+        condition: &str,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let impact = step.impact();
+        let mut columns = self.keys.referenced_columns(impact.table());
+        columns.extend(sql.key_columns());
+        let page_rows = if self.is_row_by_row { 1 } else { sql.page_rows(&columns) };
+        loop {
+            let rows = read(self.session, sql, &columns, condition, page_rows).await?;
+            if rows.is_empty() {
+                return Ok(());
+            }
+            if depth == DEPTH_MAX {
+                return Err(cannot_follow(step, "cascades through more levels than the source allows"));
+            }
+            if rows.len() < page_rows {
+                self.write(sql, condition, impact.new_values()).await?;
+                return self.descend(impact, &rows, depth + 1).await;
+            }
+            let mut written = 0;
+            for some in sql.row_conditions(&rows, &columns)? {
+                written += self
+                    .write(sql, &format!("{some} AND {condition}"), impact.new_values())
+                    .await?;
+            }
+            if written < rows.len() as u64 {
+                return Err(cannot_follow(step, "cascades to rows that cannot be changed"));
+            }
+            self.descend(impact, &rows, depth + 1).await?;
+        }
+    }
+
+    /// Updates or deletes all rows that match `condition`, and returns their number.
+    async fn write(&mut self, sql: &ChildSql<'_>, condition: &str, new_values: Option<&NewValues>) -> Result<u64, Error> {
+        if !sql.needs_lenient_mode(new_values) {
+            return self.repeat(&sql.write(condition, new_values)?).await;
+        }
+        self.session.execute(LENIENT_MODE).await?;
+        let outcome = self.write_in_original_zones(sql, condition, new_values).await;
+        if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+            self.session.execute(strict_mode()).await?;
+            self.session.execute(set_time_zone(0)).await?;
+        }
+        outcome
+    }
+
+    /// Unlike InnoDB's cascade, an UPDATE computes stored generated columns again. Each row is therefore updated in a time zone that
+    /// reproduces the values that it has.
+    async fn write_in_original_zones(
+        &mut self,
+        sql: &ChildSql<'_>,
+        condition: &str,
+        new_values: Option<&NewValues>,
+    ) -> Result<u64, Error> {
+        let mut written = 0;
+        if let Some((is_reproduced, offsets)) = new_values.and_then(|_| sql.zone_search()) {
+            let update = sql.write(&format!("{condition} AND {is_reproduced}"), new_values)?;
+            for offset in offsets {
+                self.session.execute(set_time_zone(offset)).await?;
+                written += self.repeat(&update).await?;
+                if !self.session.exists(sql.any_row(condition)).await? {
+                    return Ok(written);
+                }
+            }
+            warn!(table = %sql.name(), "no time zone reproduces the source's generated values; they may differ on the target (PEER2046)");
+            self.session.execute(set_time_zone(0)).await?;
+        }
+        Ok(written + self.repeat(&sql.write(condition, new_values)?).await?)
+    }
+
+    /// Runs a statement until it changes fewer rows than its limit.
+    async fn repeat(&mut self, statement: &str) -> Result<u64, Error> {
+        let mut total = 0;
+        loop {
+            let count = self.session.execute(statement).await?;
+            total += count;
+            if count < ROWS_PER_WRITE {
+                return Ok(total);
+            }
+        }
+    }
+}
+
+/// Locks and returns some rows that match `condition`, with NULL outside `columns`.
+async fn read(
+    session: &mut Session,
+    sql: &ChildSql<'_>,
+    columns: &BTreeSet<usize>,
+    condition: &str,
+    limit: usize,
+) -> Result<Vec<Row>, Error> {
+    let query = sql.select(columns, condition, limit);
+    let rows = session
+        .with_timeout(ROWS_TIMEOUT, "the search for the rows of a cascade", async |conn| {
+            // Only the binary protocol returns exact values. The statement is never reused, so it must not stay in the cache.
+            let statement = conn.prep(query).await?;
+            let rows = conn.exec::<mysql_async::Row, _, _>(&statement, ()).await?;
+            conn.close(statement).await?;
+            Ok(rows)
+        })
+        .await?;
+    rows.into_iter().map(|row| sql.decode(columns, &row.unwrap())).collect()
+}
+
+fn cannot_follow(step: &CascadeStep<'_>, reason: &str) -> Error {
+    Error::unsuitable(
+        format!("table {} on the target", step.child().schema.name),
+        format!("foreign key `{}` {reason}", step.constraint()),
+        "the source's definitions and rows",
+        Remedy::Resync,
+    )
+}
