@@ -26,17 +26,20 @@ pub struct TableModel {
     removed: BTreeMap<u64, Removal>,
     /// The ids of the rows that were on the target at the last comparison, and that no accident has removed there.
     confirmed: BTreeSet<u64>,
-    /// The ids of the rows that the target had marked as deleted at the last comparison.
-    pub marked: BTreeSet<u64>,
+    /// The ids of all rows that a soft-delete archive had at the last comparison. None of them may disappear.
+    pub archived: BTreeSet<u64>,
+    /// The values of each row that an application on the target has written, by id and column.
+    pub foreign: BTreeMap<u64, BTreeMap<String, Option<String>>>,
     /// Whether the target may have missed changes since the last comparison, or was damaged.
     pub has_gap: bool,
     /// Whether the target's table still has its own column and index.
     pub is_wider: bool,
+    /// The columns that the target had at the last comparison.
+    pub known_columns: Vec<String>,
     /// The columns that the source has dropped or redefined since the last comparison.
     pub changed_columns: Vec<String>,
-    /// Columns whose change the job has missed, and that may keep their old form: the job has lost its stored definitions, or the
-    /// column has values in rows that the job does not own.
-    pub undecidable_columns: Vec<String>,
+    /// Changed columns that may stay, or stay wider, because the job has missed the statement (docs/reference/table-kinds.md).
+    pub missed_columns: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,14 +80,16 @@ impl TableModel {
 
     pub fn damage_on_target(&mut self, id: u64) {
         self.confirmed.remove(&id);
-        self.marked.remove(&id);
+        self.archived.remove(&id);
         self.has_gap = true;
     }
 
     pub fn drop_on_target(&mut self) {
         self.kept.clear();
         self.confirmed.clear();
-        self.marked.clear();
+        self.archived.clear();
+        self.foreign.clear();
+        self.known_columns.clear();
         self.has_gap = true;
         self.is_wider = false;
     }

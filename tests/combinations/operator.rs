@@ -21,11 +21,13 @@ pub struct Operator {
     /// The error codes of all stops.
     pub stops: Vec<String>,
     /// The errors of this round whose commands have been run.
-    answered: Vec<String>,
+    pub answered: Vec<String>,
     /// Whether a job has been told in this round to resynchronize all tables, which lets a failed job skip transactions.
     pub may_have_skipped: bool,
     /// Whether any resynchronization was requested in this round. It may overtake a schema change.
     pub has_resynced: bool,
+    /// The columns whose loss the operator has approved.
+    pub discarded_columns: Vec<String>,
     /// A job that must not stop again.
     pub repaired_job: Option<&'static str>,
 }
@@ -43,6 +45,7 @@ impl Operator {
             answered: Vec::new(),
             may_have_skipped: false,
             has_resynced: false,
+            discarded_columns: Vec::new(),
             repaired_job: None,
         }
     }
@@ -116,13 +119,47 @@ impl Operator {
         }
     }
 
+    /// Returns the statements that `peer status` tells the operator to run on the target.
+    pub fn suggested_sql(&self, job: Job) -> Vec<String> {
+        let screen = String::from_utf8(self.peers.any().cli(&["status", job.name]).stdout).unwrap();
+        let lines = screen.lines().take_while(|line| !line.is_empty());
+        let statements = lines.filter_map(|line| {
+            line.trim()
+                .trim_start_matches("fix")
+                .trim_start_matches(':')
+                .strip_suffix("; -- on the target")
+        });
+        statements.map(|sql| sql.trim().to_owned()).collect()
+    }
+
+    /// Runs the commands that follow those statements.
+    pub fn continue_after_sql(&mut self, job: Job) -> Outcome {
+        let status = self.status(job)?;
+        self.stops.push("SQL on the target".into());
+        self.answered.push(status["failure"]["text"].to_string());
+        if self.answered.len() >= STOPS_MAX {
+            return Err(Failure::BadAdvice(status["failure"].to_string()));
+        }
+        for step in status["failure"]["action"]["continuation"].as_array().unwrap() {
+            let mut arguments = vec![step["verb"].as_str().unwrap(), job.name];
+            arguments.extend(step["options"].as_array().unwrap().iter().filter_map(Value::as_str));
+            self.run(&arguments)?;
+        }
+        Ok(())
+    }
+
     fn answer(&mut self, job: Job, failure: &Value) -> Outcome {
         let [code, text, fix] = ["code", "text", "fix"].map(|field| failure[field].as_str().unwrap_or_default());
         let error = format!("{}: {code} {text}; fix: {fix}", job.name);
         self.note(&format!("-- {error}"));
         let commands: Vec<Vec<String>> = serde_json::from_value(failure["commands"].clone()).unwrap_or_default();
-        if commands.is_empty() || self.repaired_job == Some(job.name) {
+        // These stops protect what only the target has, so no resynchronization prevents them.
+        let is_protective = code == "PEER1322" || text.contains("would discard");
+        if commands.is_empty() || self.repaired_job == Some(job.name) && !is_protective {
             return Err(Failure::DeadEnd(error));
+        }
+        if let Some((_, rest)) = text.split_once("would discard column `") {
+            self.discarded_columns.extend(rest.split('`').next().map(str::to_owned));
         }
         let is_purge = commands.iter().any(|arguments| arguments[0] == "purge");
         if is_purge || self.answered.contains(&error) || self.answered.len() == STOPS_MAX {

@@ -26,45 +26,49 @@ pub struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Returns the `v` of each row that only the target has, by id, and the ids of the rows that are marked as deleted.
+    /// Returns the `v` of each row that only the target has, by id, and the result of `check_archived_rows`.
     pub fn run(mut self) -> Outcome<(BTreeMap<u64, u64>, BTreeSet<u64>)> {
+        check_foreign_rows(self.sessions.get_mut(&self.target).unwrap(), self.table, self.model)?;
         let columns = self.compare_definitions()?;
         let leftovers = self.compare_with_model()?;
         self.compare_with_sources(&columns, &leftovers)?;
         if self.model.is_wider {
             self.check_own_column()?;
         }
-        Ok((leftovers, self.check_marked_rows()?))
+        Ok((leftovers, self.check_archived_rows()?))
     }
 
-    /// Checks that no row that was marked as deleted has disappeared, and returns the rows that are marked now.
-    fn check_marked_rows(&mut self) -> Outcome<BTreeSet<u64>> {
+    /// Checks that no row of a soft-delete archive has disappeared, and returns the ids that it has now.
+    fn check_archived_rows(&mut self) -> Outcome<BTreeSet<u64>> {
         if !self.topology.marks_deletes(self.table) {
             return Ok(BTreeSet::new());
         }
-        let mut ids = |condition: &str| -> BTreeSet<u64> {
-            let sql = format!("SELECT id FROM {} WHERE {condition}", self.table.name());
-            self.session(self.target)
-                .column(&sql)
-                .iter()
-                .map(|id| id.parse().unwrap())
-                .collect()
-        };
-        let all = ids("TRUE");
-        let marked = ids("deleted_at IS NOT NULL");
-        match self.model.marked.difference(&all).next() {
-            Some(id) => Err(Failure::Loss(self.describe(format!("the deleted row {id} is gone")))),
-            None => Ok(marked),
+        let sql = format!("SELECT id FROM {}", self.table.name());
+        let all = self
+            .session(self.target)
+            .column(&sql)
+            .iter()
+            .map(|id| id.parse().unwrap())
+            .collect();
+        match self.model.archived.difference(&all).next() {
+            Some(id) => Err(Failure::Loss(
+                self.describe(format!("row {id} is gone instead of being marked")),
+            )),
+            None => Ok(all),
         }
     }
 
-    /// Returns the condition for the target's rows that are not marked as deleted.
-    fn live_rows(&self) -> &'static str {
-        if self.topology.marks_deletes(self.table) {
+    /// Returns the condition for the target's rows that are neither foreign nor marked as deleted.
+    fn live_rows(&self) -> String {
+        let unmarked = if self.topology.marks_deletes(self.table) {
             "deleted_at IS NULL"
         } else {
             "TRUE"
-        }
+        };
+        format!(
+            "{unmarked} AND id NOT IN ({})",
+            self.model.foreign.keys().chain(&[0]).join(", ")
+        )
     }
 
     /// Returns the names of the replicated columns.
@@ -86,16 +90,27 @@ impl Comparison<'_> {
                 self.describe(format!("its own column or index is gone: {own:?}")),
             ));
         }
-        if self.topology.keeps_history(self.table) {
-            expected.iter_mut().for_each(|line| allow_longer(line, &actual));
+        let must_keep_columns = self.topology.on_drop_column() == "skip";
+        let has_column = |lines: &[[String; 3]], name: &String| lines.iter().any(|line| line[0] == "column" && line[1] == *name);
+        if must_keep_columns && let Some(name) = self.model.known_columns.iter().find(|name| !has_column(&actual, name)) {
+            return Err(Failure::Loss(
+                self.describe(format!("column {name} is gone despite `on_ddl`")),
+            ));
         }
-        let is_decidable = |[_, name, _]: &[String; 3]| !self.model.undecidable_columns.contains(name);
-        actual.retain(|line| is_decidable(line) && !ADDED.contains(&line[1].as_str()));
-        self.require_equal(
-            "definition",
-            expected.iter().filter(|line| is_decidable(line)).cloned().collect(),
-            actual,
-        )?;
+        // The rows of a shared table cannot be told apart, so its shards' statements apply to all.
+        let has_foreign_rows = !self.model.foreign.is_empty() && !self.topology.is_merged();
+        let may_stay = |name: &String| has_foreign_rows || self.model.missed_columns.contains(name);
+        for line in &mut expected {
+            if self.topology.keeps_history(self.table) || may_stay(&line[1]) {
+                allow_wider(line, &actual);
+            }
+        }
+        actual.retain(|[kind, name, _]| {
+            kind != "column"
+                || has_column(&expected, name)
+                || !(must_keep_columns || may_stay(name) || ADDED.contains(&name.as_str()))
+        });
+        self.require_equal("definition", expected.clone(), actual)?;
         let columns = expected.into_iter().filter(|[kind, ..]| kind == "column");
         Ok(columns.map(|[_, name, _]| name).collect())
     }
@@ -113,8 +128,9 @@ impl Comparison<'_> {
                  FROM information_schema.statistics WHERE table_schema = DATABASE() AND {table} GROUP BY index_name"
             ),
             format!(
-                "SELECT 'foreign key', referenced_table_name, delete_rule \
-                 FROM information_schema.referential_constraints WHERE constraint_schema = DATABASE() AND {table}"
+                "SELECT 'foreign key', referenced_table_name, REPLACE(delete_rule, 'NO ACTION', 'RESTRICT') \
+                 FROM information_schema.referential_constraints WHERE constraint_schema = DATABASE() AND {table} \
+                 AND constraint_name <> '{OWN}'"
             ),
         ];
         queries.iter().flat_map(|sql| self.session(site).records(sql)).collect()
@@ -219,19 +235,36 @@ impl Comparison<'_> {
     }
 }
 
-/// Lets a VARCHAR column keep a greater length than it has on the source.
-fn allow_longer(expected: &mut [String; 3], actual: &[[String; 3]]) {
-    let length = |[_, _, description]: &[String; 3]| {
-        let (length, nullability) = description.strip_prefix("varchar ")?.split_once(' ')?;
-        Some((length.parse::<u32>().ok()?, nullability.to_owned()))
+/// Lets a column keep a greater length or precision than it has on the source.
+fn allow_wider(expected: &mut [String; 3], actual: &[[String; 3]]) {
+    let parse = |[_, _, description]: &[String; 3]| {
+        let (data_type, size, nullability) = description.split(' ').collect_tuple()?;
+        Some((size.parse::<u32>().ok()?, format!("{data_type} {nullability}")))
     };
     let Some(found) = actual.iter().find(|found| found[..2] == expected[..2]) else {
         return;
     };
-    if length(found)
-        .zip(length(expected))
+    if parse(found)
+        .zip(parse(expected))
         .is_some_and(|(found, wanted)| found.0 > wanted.0 && found.1 == wanted.1)
     {
         expected.clone_from(found);
     }
+}
+
+/// Checks that the rows of the target's own application still have their values.
+pub fn check_foreign_rows(target: &mut Session, table: Table, model: &TableModel) -> Outcome {
+    for (id, values) in &model.foreign {
+        let actual = target.try_rows(&format!(
+            "SELECT {} FROM {} WHERE id = {id}",
+            values.keys().join(", "),
+            table.name()
+        ));
+        if actual.as_ref().ok() != Some(&vec![values.values().cloned().collect()]) {
+            return Err(Failure::Loss(format!(
+                "a foreign row of {table:?} was {values:?}, and is {actual:?}"
+            )));
+        }
+    }
+    Ok(())
 }

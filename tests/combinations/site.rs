@@ -1,6 +1,6 @@
 //! The database servers of one worker. They are reused between seeds, but not shared, because accidents affect a whole server.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 
 use crate::differential::session::{self, Session};
 use crate::support::servers::{self, Role, Server};
@@ -31,7 +31,9 @@ pub enum Shutdown {
 
 pub struct Sites {
     worker: u64,
-    servers: [OnceCell<Server>; 3],
+    /// A MySQL and a MariaDB server for each site.
+    servers: [[OnceCell<Server>; 2]; 3],
+    mariadb: Cell<Option<Site>>,
 }
 
 impl Sites {
@@ -39,27 +41,42 @@ impl Sites {
         Self {
             worker,
             servers: Default::default(),
+            mariadb: Cell::new(None),
         }
+    }
+
+    /// Chooses the site that runs MariaDB in the next seed.
+    pub fn use_mariadb(&self, site: Option<Site>) {
+        self.mariadb.set(site);
+    }
+
+    pub fn is_mariadb(&self, site: Site) -> bool {
+        self.mariadb.get() == Some(site)
     }
 
     /// Starts the server when it is first needed.
     pub fn server(&self, site: Site) -> Server {
         let role = if site == Site::A { Role::Source } else { Role::Target };
-        *self.servers[site as usize].get_or_init(|| session::start(role, None, &self.server_name(site)))
+        let series = self
+            .is_mariadb(site)
+            .then_some(if site == Site::A { "mariadb-10.11" } else { "mariadb-11" });
+        *self.servers[site as usize][usize::from(series.is_some())]
+            .get_or_init(|| session::start(role, series, &self.server_name(site)))
     }
 
     /// Returns when the server accepts connections again. It loses no transaction.
     pub fn restart(&self, site: Site, shutdown: Shutdown) {
         if shutdown == Shutdown::Crash {
             let server = self.server(site);
-            Session::open(server).run("SET sql_log_bin = 0; ALTER INSTANCE ENABLE INNODB REDO_LOG; FLUSH ENGINE LOGS");
+            Session::open(server)
+                .run("SET sql_log_bin = 0; /*!80021 ALTER INSTANCE ENABLE INNODB REDO_LOG */; FLUSH ENGINE LOGS");
             server.kill();
         }
         servers::while_stopped(&self.server_name(site), |_| {});
     }
 
     fn server_name(&self, site: Site) -> String {
-        format!("{site:?}{}", self.worker)
+        format!("{site:?}{}{}", self.worker, if self.is_mariadb(site) { "m" } else { "" })
     }
 }
 

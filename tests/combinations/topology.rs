@@ -37,6 +37,8 @@ pub enum Table {
     Events,
     /// Cascades from `Items`.
     Parts,
+    /// Refers to `Items` with RESTRICT.
+    Orders,
 }
 
 impl Table {
@@ -46,6 +48,7 @@ impl Table {
             Self::Names => "names",
             Self::Events => "events",
             Self::Parts => "parts",
+            Self::Orders => "orders",
         }
     }
 
@@ -54,6 +57,7 @@ impl Table {
             Self::Items => ", u INT, PRIMARY KEY (id), UNIQUE KEY u (u)",
             Self::Names => ", name VARCHAR(20) NOT NULL, PRIMARY KEY (name, id)",
             Self::Events => "",
+            Self::Orders => ", item INT NOT NULL, PRIMARY KEY (id), KEY item (item), FOREIGN KEY (item) REFERENCES items (id)",
             Self::Parts => {
                 ", item INT NOT NULL, PRIMARY KEY (id), KEY item (item), FOREIGN KEY (item) REFERENCES items (id) ON DELETE CASCADE"
             }
@@ -85,6 +89,8 @@ impl Job {
 #[derive(Clone, Debug)]
 pub struct Topology {
     pub kind: Kind,
+    /// Its remainders select the features that do not consume random numbers, so that a new feature leaves other seeds unchanged.
+    seed: u64,
     /// Selects the second form of a kind; see the methods that read it.
     is_variant: bool,
     is_renamed: bool,
@@ -102,6 +108,7 @@ impl Topology {
         let kind = Kind::of_seed(seed);
         Self {
             kind,
+            seed,
             is_variant: random.below(2) == 0,
             is_renamed: random.below(3) == 0 && !matches!(kind, Kind::Pair | Kind::Chain),
             is_transformed: seed.is_multiple_of(2) && !matches!(kind, Kind::Pair | Kind::Chain),
@@ -147,6 +154,9 @@ impl Topology {
 
     pub fn tables(&self) -> &'static [Table] {
         match self.kind {
+            Kind::Plain | Kind::Wider | Kind::Pair | Kind::Chain if !self.seed.is_multiple_of(3) => {
+                &[Table::Items, Table::Names, Table::Events, Table::Parts, Table::Orders]
+            }
             Kind::Plain | Kind::Wider | Kind::Pair => &[Table::Items, Table::Names, Table::Events, Table::Parts],
             Kind::Filtered | Kind::Chain => &[Table::Items, Table::Names, Table::Events],
             Kind::Archive | Kind::Shards => &[Table::Items, Table::Names],
@@ -195,9 +205,34 @@ impl Topology {
         self.is_transformed && self.kind == Kind::Filtered && table != Table::Names
     }
 
-    /// Whether the target has rows that are not the current rows of one source table.
+    /// Whether an application on the target writes rows of its own, which no job's `where` or origin covers.
     pub fn has_foreign_rows(&self) -> bool {
-        matches!(self.kind, Kind::Archive | Kind::Shards) || self.marks_deletes(Table::Items)
+        !self.seed.is_multiple_of(3) && (self.kind == Kind::Filtered || self.has_origin() || self.is_merged())
+    }
+
+    /// Two-way replication needs MySQL.
+    pub fn mariadb_site(&self) -> Option<Site> {
+        match self.seed % 5 {
+            _ if self.kind == Kind::Pair => None,
+            0 => Some(Site::A),
+            3 => Some(Site::B),
+            _ => None,
+        }
+    }
+
+    /// The action of `on_ddl` for `drop-column`.
+    pub fn on_drop_column(&self) -> &'static str {
+        match self.seed % 11 {
+            _ if matches!(self.kind, Kind::Pair | Kind::Shards | Kind::Chain) => "apply",
+            0..4 => "skip",
+            4..6 => "pause",
+            _ => "apply",
+        }
+    }
+
+    /// Whether site B is at some point restored from a backup, together with the jobs' progress.
+    pub fn restores_target(&self) -> bool {
+        self.seed % 13 >= 9 && !matches!(self.kind, Kind::Pair | Kind::Chain)
     }
 
     /// Returns the lines of a table's rule that transform it, apart from the origin.
@@ -260,6 +295,13 @@ impl Topology {
         if job.name == Job::NEIGHBOR.name {
             return text + "[[tables]]\nschema = \"neighbor\"\n";
         }
+        let on_truncate = if self.skips_truncate() { "skip" } else { "apply" };
+        writeln!(
+            text,
+            "on_ddl = {{ truncate = {on_truncate:?}, drop-column = {:?} }}",
+            self.on_drop_column()
+        )
+        .unwrap();
         text += &self.sink_settings(job);
         for table in self.tables() {
             if self.filter_modulus().is_some() || self.is_transformed {
@@ -285,7 +327,7 @@ impl Topology {
                 format!("loop = \"guard\"\nreverse_job = \"{reverse}\"\n")
             }
             _ if self.is_seeded() => "existing_table = \"sync\"\n".into(),
-            _ if self.skips_truncate() => "on_ddl = { truncate = \"skip\" }\n".into(),
+
             _ if self.skips_deletes() => "[filter]\nskip = [\"dml.delete\"]\n".into(),
             _ => String::new(),
         }

@@ -190,3 +190,21 @@ fn p1_column_is_added_filled_and_required_on_shards_with_different_definitions()
     assert!(!cluster.peers.any().log().contains("requires a resynchronization"));
     cluster.job_command("verify");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_wider_condition_does_not_overwrite_a_foreign_row_with_the_same_key() {
+    let mut cluster = cluster_with(
+        "samekey",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 60)"],
+        "where = \"n < 50\"",
+    );
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'z', 1000)"]);
+    set_rule(&mut cluster, "where = \"n < 100\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.await_failure("PEER1315");
+    assert_eq!(cluster.target_number("SELECT n FROM {}.t WHERE id = 2"), 1000);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,2b");
+}

@@ -258,6 +258,87 @@ fn cascade_exceeds_a_page_and_a_statement() {
     }
 }
 
+#[test]
+#[ignore = "needs MySQL"]
+fn p17_keys_that_cannot_be_followed_are_refused() {
+    let mut cluster = shop("casrefused");
+    cluster.on_source(&["USE {}",
+"CREATE TABLE rivals (c INT, FOREIGN KEY (c) REFERENCES customer (id) ON DELETE SET NULL, FOREIGN KEY (c) REFERENCES address (c) ON DELETE CASCADE)",
+"CREATE TABLE computed (c INT, g INT AS (c + 1), FOREIGN KEY (c) REFERENCES customer (id) ON DELETE SET NULL)"]);
+    cluster.on_target(&[
+        "CREATE SCHEMA {}",
+        "CREATE TABLE {}.address (id INT PRIMARY KEY, c INT)",
+        "INSERT INTO {}.address VALUES (9, 1)",
+    ]);
+    cluster.job.sink = "existing_table = \"merge\"\n".into();
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\nto = { plain_columns = [\"g\"] }\n");
+    let refusal = cluster.refusal(&["submit", &cluster.file()]);
+    for reason in [
+        "SET NULL competes",
+        "cannot compute column `g`",
+        "existing rows and a cascading",
+    ] {
+        assert!(refusal.contains(reason), "{reason}: {refusal}");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_cascade_spares_the_rows_that_a_skipped_truncate_has_saved() {
+    let mut cluster = shop("cassaved");
+    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
+    start(&cluster, SHOP);
+    cluster.on_source(&["TRUNCATE {}.address", "DELETE FROM {}.customer WHERE id = 1"]);
+    let failure = cluster.await_failure("PEER1315").to_string();
+    assert!(failure.contains("RENAME TABLE") && failure.contains("resync"), "{failure}");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.address"), 3);
+    cluster.on_target(&["RENAME TABLE {}.address TO {}.saved"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes", "--wait"]);
+    cluster.on_source(&[
+        "INSERT INTO {}.address VALUES (2, 2), (3, 3)",
+        "DELETE FROM {}.customer WHERE id = 2",
+    ]);
+    cluster.await_caught_up(SHOP);
+}
+
+fn assert_skipped_statement_stops_a_cascade(name: &str, kind: &str, statements: &[&str]) {
+    let mut cluster = shop(name);
+    cluster.job.sink = format!("on_ddl = {{ {kind} = \"skip\" }}\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
+    cluster.start_job();
+    cluster.on_source(&[&["USE {}"], statements].concat());
+    cluster.await_state("failed");
+    assert!(cluster.status()["failure"].to_string().contains("foreign key `late`"));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_cascade_from_a_skipped_table_stops_the_job() {
+    assert_skipped_statement_stops_a_cascade(
+        "casnoparent",
+        "create-table",
+        &[
+            "CREATE TABLE p (id INT PRIMARY KEY)",
+            "INSERT INTO p VALUES (3)",
+            "ALTER TABLE orders ADD CONSTRAINT late FOREIGN KEY (c) REFERENCES p (id) ON DELETE CASCADE",
+            "DELETE FROM p",
+        ],
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_cascade_through_a_skipped_column_stops_the_job() {
+    assert_skipped_statement_stops_a_cascade(
+        "casnocolumn",
+        "alter-table",
+        &[
+            "ALTER TABLE orders ADD d INT DEFAULT 1, ADD CONSTRAINT late FOREIGN KEY (d) REFERENCES customer (id) ON DELETE CASCADE",
+            "DELETE FROM customer",
+        ],
+    );
+}
+
 /// Prints how long each backlog takes, including the job's start.
 #[test]
 #[ignore = "needs MySQL"]
@@ -338,7 +419,7 @@ impl KeyGraph {
         }
     }
 
-    fn definition(&mut self, number: u64, keys_max: u64) -> String {
+    fn definition(&mut self, number: u64) -> String {
         let (kind, _) = self.column_type();
         let mut sql = format!(
             "CREATE TABLE {} (id INT {}, a {kind}, b {kind}, c {kind}, \
@@ -346,19 +427,30 @@ impl KeyGraph {
             self.table(number),
             self.pick(&["PRIMARY KEY", "PRIMARY KEY", ""])
         );
-        for _ in 0..keys_max.min(self.random.below(2) + number.min(1)) {
+        let keys = self.random.below(2) + number.min(1);
+        // A job is refused if SET NULL competes with another key for a column.
+        let is_disjoint = keys == 2 && self.random.below(2) == 0;
+        for key in 0..keys {
             let may_cycle = self.random.below(4) == 0;
             let parent = self.any_table(if may_cycle { GRAPH_TABLES } else { number.max(1) });
-            let columns = if self.random.below(3) == 0 {
+            let columns = if !is_disjoint && self.random.below(3) == 0 {
                 ["a, b", "b, c", "c, a"]
             } else {
                 ["a", "b", "c"]
             };
-            let own = self.pick(&columns);
+            let own = if is_disjoint {
+                columns[key as usize]
+            } else {
+                self.pick(&columns)
+            };
             // A key cannot be its own referenced index.
             let is_self = parent == self.table(number);
             let referenced: Vec<&str> = columns.into_iter().filter(|other| !is_self || *other != own).collect();
-            let actions = ["CASCADE", "CASCADE", "SET NULL"];
+            let actions = [
+                "CASCADE",
+                "CASCADE",
+                if keys == 1 || is_disjoint { "SET NULL" } else { "CASCADE" },
+            ];
             sql += &format!(
                 ", FOREIGN KEY ({own}) REFERENCES {parent} ({}) ON DELETE {} ON UPDATE {}",
                 self.pick(&referenced),
@@ -406,12 +498,6 @@ fn random_key_graphs_have_the_result_of_the_source() {
     const REJECTED: [u16; 4] = [1296, 1451, 1452, 3008];
     let first: u64 = std::env::var("CASCADE_SEED").map_or(0, |seed| seed.parse().unwrap());
     let cluster = cluster_with("casrandom", &[]);
-    // This version resolves competing keys differently (docs/reference/limits.md). Seed 400 shows that.
-    let keys_max = if cluster.source_text("SELECT VERSION()").starts_with("5.7.20") {
-        1
-    } else {
-        2
-    };
     let mut graphs = Vec::new();
     let mut tables = Vec::new();
     for seed in first..first + 16 {
@@ -420,7 +506,7 @@ fn random_key_graphs_have_the_result_of_the_source() {
             random: Random((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
         };
         for number in 0..GRAPH_TABLES {
-            let definition = graph.definition(number, keys_max);
+            let definition = graph.definition(number);
             println!("{definition};");
             let settings = "SET foreign_key_checks = 0 /*!80400 , restrict_fk_on_non_standard_key = OFF */";
             cluster.on_source(&["USE {}", settings, &definition]);

@@ -91,7 +91,12 @@ fn reset_source(scenario: &mut Scenario<'_>, job: Job) {
 fn restore_source(scenario: &mut Scenario<'_>) -> Outcome {
     let db = &mut scenario.db;
     let tables = db.topology.tables();
-    let executed = db.session(Site::A).value("SELECT @@GLOBAL.gtid_executed");
+    let (history, setting) = if db.sites.is_mariadb(Site::A) {
+        ("gtid_binlog_state", "gtid_binlog_state")
+    } else {
+        ("gtid_executed", "gtid_purged")
+    };
+    let executed = db.session(Site::A).value(&format!("SELECT @@GLOBAL.{history}"));
     db.run_unlogged(Site::A, "DROP DATABASE IF EXISTS backup; CREATE DATABASE backup");
     let mut backups = Vec::new();
     for table in tables {
@@ -121,7 +126,7 @@ fn restore_source(scenario: &mut Scenario<'_>) -> Outcome {
     site::reset_binary_logs(db.session(Site::A));
     db.run(
         Site::A,
-        &format!("SET foreign_key_checks = 1, GLOBAL gtid_purged = '{executed}'"),
+        &format!("SET foreign_key_checks = 1, GLOBAL {setting} = '{executed}'"),
     );
     db.write_some();
     scenario.operator().start_peer();

@@ -64,6 +64,17 @@ impl<'a> Databases<'a> {
                 }
             }
         }
+        // Without a column to drop, most seeds would never exercise `on_ddl`.
+        if self.topology.on_drop_column() != "apply" {
+            for table in self.topology.tables().iter().filter(|table| **table != Table::Names) {
+                let name = format!("c{}", self.next_number());
+                self.run(
+                    Site::A,
+                    &format!("ALTER TABLE {} ADD {name} INT NOT NULL DEFAULT 5", table.name()),
+                );
+                self.added_columns.push((*table, name));
+            }
+        }
         if self.topology.kind == Kind::Wider {
             self.run(Site::B, &Table::Names.create_sql());
             self.run(
@@ -76,6 +87,16 @@ impl<'a> Databases<'a> {
             // One row is outdated, one no longer exists, and each has the unique value of another row.
             self.run(Site::B, &Table::Items.create_sql());
             self.run(Site::B, "INSERT INTO items (id, v, u) VALUES (1, 0, 3), (9999, 0, 1)");
+            // The source has dropped this key since, and the rows of `events` must not follow it.
+            self.run(Site::B, &Table::Events.create_sql());
+            self.run(
+                Site::B,
+                &format!("ALTER TABLE events ADD CONSTRAINT {OWN} FOREIGN KEY (v) REFERENCES items (id) ON DELETE CASCADE"),
+            );
+            self.run(Site::A, "UPDATE events SET v = id % 40 + 1");
+            for (id, row) in &mut self.model(Table::Events).rows {
+                row.v = id % 40 + 1;
+            }
         }
     }
 

@@ -1,9 +1,11 @@
 //! The steps of one seed: a few rounds, each of which ends with a comparison of all targets.
 
 mod accidents;
+mod backup;
 mod commands;
 mod database;
 mod extra_tables;
+mod foreign;
 mod neighbor;
 mod schema_changes;
 mod stop;
@@ -44,6 +46,7 @@ impl<'a> Scenario<'a> {
     pub fn new(seed: u64, mode: Mode, sites: &'a Sites) -> Self {
         let mut random = Random(seed);
         let topology = Topology::draw(seed, &mut random);
+        sites.use_mariadb(topology.mariadb_site());
         Self {
             mode,
             db: Databases::new(topology, sites, random),
@@ -59,9 +62,13 @@ impl<'a> Scenario<'a> {
             stop::run(self)?;
             return self.compare();
         }
-        for _ in 0..ROUNDS {
+        for round in 0..ROUNDS {
             self.operator.begin_round();
-            self.run_round()?;
+            if round == 1 && self.db.topology.restores_target() {
+                backup::restore_target(self)?;
+            } else {
+                self.run_round()?;
+            }
             self.compare()?;
         }
         Ok(())
@@ -114,10 +121,13 @@ impl<'a> Scenario<'a> {
     }
 
     fn excuse_missed_column_changes(&mut self) {
-        let has_foreign_rows = self.db.topology.has_foreign_rows();
-        if std::mem::take(&mut self.has_lost_progress) || self.operator.has_resynced && has_foreign_rows {
-            for model in self.db.models.values_mut() {
-                model.undecidable_columns.append(&mut model.changed_columns);
+        let has_lost_progress = std::mem::take(&mut self.has_lost_progress);
+        let topology = &self.db.topology;
+        for (table, model) in &mut self.db.models {
+            let keeps_lost_columns =
+                topology.keeps_history(*table) || topology.is_merged() || topology.on_drop_column() == "pause";
+            if has_lost_progress || self.operator.has_resynced && keeps_lost_columns {
+                model.missed_columns.append(&mut model.changed_columns);
             }
         }
     }
@@ -141,15 +151,14 @@ impl<'a> Scenario<'a> {
     /// row must also have arrived.
     fn await_job(&mut self, job: Job) -> Outcome {
         match self.drive_to_mark(job) {
-            // After lost progress, a job cannot tell why an archive's column has another type, and leaves the conversion to a person.
-            Err(Failure::DeadEnd(error)) if self.has_lost_progress && error.contains("MODIFY `at`") => {
-                self.operator.stops.push("a manual ALTER TABLE".into());
-                schema_changes::convert_on_target(&mut self.db, job);
-                commands::resync(self, job, None)?;
-                self.drive_to_mark(job)
+            Err(Failure::DeadEnd(error)) if !self.operator.suggested_sql(job).is_empty() => {
+                foreign::follow_sql_advice(self, job, error)?;
+                self.await_job(job)
             }
             // A job that has not seen a statement cannot tell where a new column's values come from, and asks for a list of columns.
-            Err(Failure::DeadEnd(error)) if error.contains("PEER1126") && self.operator.has_resynced => {
+            Err(Failure::DeadEnd(error))
+                if error.contains("PEER1126") && self.operator.has_resynced && self.db.topology.listed_columns.is_empty() =>
+            {
                 self.operator.stops.push("a list of columns".into());
                 for table in self.db.topology.tables() {
                     let columns = self
@@ -160,7 +169,7 @@ impl<'a> Scenario<'a> {
                 }
                 self.operator.run(&["submit", &self.job_file(job), "--update"])?;
                 self.operator.run(&["restart", job.name])?;
-                self.drive_to_mark(job)?;
+                self.await_job(job)?;
                 self.db.topology.listed_columns.clear();
                 self.db.mark_gap();
                 self.operator.run(&["submit", &self.job_file(job), "--update"])?;
@@ -192,6 +201,15 @@ impl<'a> Scenario<'a> {
     fn compare(&mut self) -> Outcome {
         let db = &mut self.db;
         for (table, model) in &mut db.models {
+            // An approval names only the first of the columns that it discards.
+            if self
+                .operator
+                .discarded_columns
+                .iter()
+                .any(|name| model.known_columns.contains(name))
+            {
+                model.known_columns.clear();
+            }
             for target in db.topology.targets() {
                 let comparison = Comparison {
                     topology: &db.topology,
@@ -200,11 +218,17 @@ impl<'a> Scenario<'a> {
                     table: *table,
                     target: *target,
                 };
-                let (leftovers, marked) = comparison.run()?;
+                let (leftovers, archived) = comparison.run()?;
                 model.confirm(leftovers);
-                model.marked = marked;
+                model.archived = archived;
             }
+            model.known_columns = db
+                .sessions
+                .get_mut(&Site::B)
+                .unwrap()
+                .column(&format!("SHOW COLUMNS FROM {}", table.name()));
         }
+        foreign::write_rows(db);
         if db.models[&Table::Names].is_wider {
             db.run(Site::B, &format!("UPDATE names SET {OWN} = id"));
         }

@@ -9,7 +9,7 @@ use crate::combinations::Outcome;
 use crate::combinations::scenario::database::Databases;
 use crate::combinations::scenario::{Scenario, writes};
 use crate::combinations::site::Site;
-use crate::combinations::topology::{Job, Kind, Table};
+use crate::combinations::topology::{Kind, Table};
 use crate::support::programs::tool;
 use crate::support::wait::until;
 
@@ -24,7 +24,10 @@ pub fn make(scenario: &mut Scenario<'_>) -> Outcome {
     let is_exclusive = matches!(kind, Kind::Plain | Kind::Filtered | Kind::Chain);
     // The tool needs a key.
     let is_online = table != Table::Events && db.random.below(2) == 0;
-    let choice = db.random.below(8);
+    let mut choice = db.random.below(8);
+    if db.topology.on_drop_column() != "apply" && choice.is_multiple_of(2) {
+        choice = 5;
+    }
     if choice >= 6 && (is_exclusive || db.topology.skips_truncate()) && table != Table::Items {
         let sql = writes::truncate(db, table);
         db.run(Site::A, &sql);
@@ -86,17 +89,6 @@ pub fn add_column(db: &mut Databases<'_>, table: Table, definition: &str) -> Str
     clause
 }
 
-/// Gives the target's columns `at` the type that they have on the source.
-pub fn convert_on_target(db: &mut Databases<'_>, job: Job) {
-    for table in db.topology.tables().iter().map(|table| table.name()) {
-        let column = format!("table_schema = DATABASE() AND table_name = '{table}' AND column_name = 'at'");
-        let data_type = db
-            .session(job.source)
-            .value(&format!("SELECT column_type FROM information_schema.columns WHERE {column}"));
-        db.run(job.target, &format!("ALTER TABLE {table} MODIFY at {data_type} NULL"));
-    }
-}
-
 /// Runs the tool, and updates rows while it copies them.
 fn alter_online(db: &mut Databases<'_>, site: Site, table: Table, clause: &str) {
     let name = table.name();
@@ -107,7 +99,7 @@ fn alter_online(db: &mut Databases<'_>, site: Site, table: Table, clause: &str) 
         .args(["--no-check-unique-key-change", "--no-check-plan", "--no-analyze-before-swap"])
         .args(["--chunk-size=15", "--chunk-size-limit=0", "--sleep=0.03"])
         // The tool reads EXPLAIN, whose default format has changed in MySQL 9.
-        .arg("--set-vars=explain_format=TRADITIONAL")
+        .args((!db.sites.is_mariadb(site)).then_some("--set-vars=explain_format=TRADITIONAL"))
         .args(["--alter-foreign-keys-method=rebuild_constraints", "--alter", clause])
         .arg(format!(
             "h=127.0.0.1,P={port},u=root,A=utf8mb4,D={},t={name}",

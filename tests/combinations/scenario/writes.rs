@@ -36,7 +36,7 @@ pub fn insert(db: &mut Databases<'_>, site: Site, table: Table) -> String {
             row.copies = db.pick(&[1, 1, 3]);
             ("", String::new())
         }
-        Table::Parts => {
+        Table::Parts | Table::Orders => {
             let Some(item) = db.draw_row(site, Table::Items) else {
                 return insert(db, site, Table::Items);
             };
@@ -72,7 +72,14 @@ fn delete(db: &mut Databases<'_>, table: Table, id: u64) -> String {
     {
         parts.rows.retain(|_, part| part.item != Some(id));
     }
-    format!("DELETE FROM {} WHERE id = {id} LIMIT 1", table.name())
+    let sql = format!("DELETE FROM {} WHERE id = {id} LIMIT 1", table.name());
+    if table == Table::Items
+        && let Some(orders) = db.models.get_mut(&Table::Orders)
+    {
+        orders.rows.retain(|_, order| order.item != Some(id));
+        return format!("BEGIN; DELETE FROM orders WHERE item = {id}; {sql}; COMMIT");
+    }
+    sql
 }
 
 /// Moves a unique value to another row, so that it collides with a target that has missed the change.

@@ -370,6 +370,7 @@ mod tests {
                 collation: None,
                 schema_collation: None,
                 has_key: true,
+                has_unlogged_cascades: false,
                 key: Vec::new(),
                 definition: None,
             }

@@ -212,6 +212,7 @@ fn facts(table: &TableSchema, spec: &JobSpec, collation: Option<String>) -> Tabl
         collation,
         schema_collation: table.schema_collation.clone(),
         has_key: on_target.key.is_some(),
+        has_unlogged_cascades: table.has_unlogged_cascades(),
         key: on_target.key_names(),
         definition: Some(TableDefinition {
             counter: None,

@@ -7,7 +7,8 @@
 use peer_replication::contract::repeats_cascades;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::scope::is_helper_table;
-use peer_schema::sql::name::TableName;
+use peer_schema::definition::{ForeignKey, ReferenceAction};
+use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::{Cascade, TableSchema};
 
 use crate::error::Error;
@@ -61,8 +62,34 @@ pub(crate) fn unsupported_reason(
         _ if !repeats_cascades(child) || child.map.as_ref().is_some_and(|map| map.parent(&cascade.parent).is_none()) => {
             Some("the job does not replicate the table's rows and that key unchanged".into())
         }
-        Some(_) | None => None,
+        Some(_) | None => key_obstacle(
+            child,
+            child.definition.cascading_keys().find(|key| key.name == cascade.constraint)?,
+        ),
     }
+}
+
+/// Why a key of a table that is replicated with all its rows cannot be followed; `None` if it can.
+fn key_obstacle(child: &TableSchema, key: &ForeignKey) -> Option<String> {
+    if let Some(column) = key.columns.iter().find(|name| !child.is_unchanged(name)) {
+        return Some(format!("the job does not replicate column `{column}` unchanged"));
+    }
+    let sets_null = key.effects().contains(&Some(ReferenceAction::SetNull));
+    // The result would depend on InnoDB's internal order of indexes, and on its version.
+    let competes =
+        |other: &&ForeignKey| !other.is_equivalent(key) && other.columns.iter().any(|name| has_name(&key.columns, name));
+    if sets_null && let Some(other) = child.definition.cascading_keys().find(competes) {
+        return Some(format!(
+            "its SET NULL competes with foreign key `{}` for a column",
+            other.name
+        ));
+    }
+    let updates_rows = sets_null || key.effects()[1].is_some();
+    let mut derived = key.columns.iter().flat_map(|name| child.definition.derived_columns(name));
+    let stale = derived.find(|name| updates_rows && child.is_plain(name) && child.is_replicated(name))?;
+    Some(format!(
+        "the target cannot compute column `{stale}` from the key's new values"
+    ))
 }
 
 /// Adapts a result of `unsupported` to a foreign key that the source had at the job's position. Changing that key now does not help,

@@ -13,10 +13,10 @@ use peer_replication::job::ExistingTable;
 use peer_replication::stream::{CopyPlan, CopyRow, ExistingRowsAction, Progress};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowProvenance, SchemaId, TableSchema};
+use peer_schema::table::{Column, ResyncCommand, RowProvenance, SchemaId, TableSchema};
 
 use crate::error::Error;
-use crate::schema::inspect;
+use crate::schema::{cascades, inspect};
 use crate::session::Session;
 use crate::session_settings::strict_mode;
 use crate::sink::committed_progress::NextProgress;
@@ -99,6 +99,13 @@ impl<'a> TableManager<'a> {
         let prepared = self.create_tables(tables, copy, created).await;
         self.committer.execute(&strict_mode()).await?;
         let prepared = prepared?;
+        // The source task has checked the keys without knowing which generated columns this target stores as ordinary ones.
+        let unchecked = tables
+            .iter()
+            .filter(|table| table.has_unlogged_cascades() && !table.state.plain_columns.is_empty());
+        if let Some(error) = cascades::unsupported(unchecked, tables, |_| true).pop() {
+            return Err(error);
+        }
         self.tables.register_all(self.committer.owner(), tables).await?;
         let copy_row = |plan: &CopyPlan| {
             let at = plan.table.0 as usize;
@@ -305,7 +312,11 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
         });
         let prepared = self.committer.with_heartbeats(preparing).await??;
         self.committer.owner().close_session(session).await?;
-        table.state.is_resync_requested = true;
+        table.state.resync_command = Some(if is_requested || known.is_none() {
+            ResyncCommand::Explicit
+        } else {
+            ResyncCommand::JobUpdate
+        });
         Ok(prepared)
     }
 

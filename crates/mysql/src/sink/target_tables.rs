@@ -18,7 +18,7 @@ use peer_replication::scope::ProtectedSchemas;
 use peer_replication::stream::TxnPart;
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowHistory, SchemaId, TableSchema};
+use peer_schema::table::{Column, RowHistory, SchemaId, TableKind, TableSchema};
 use tracing::warn;
 
 use crate::error::Error;
@@ -52,6 +52,7 @@ pub(crate) struct TargetTable {
     pub events: Option<Arc<RowEvents>>,
     /// LOAD DATA has stored every row of this table's chunks so far.
     pub is_loadable: bool,
+    pub kind: TableKind,
     /// The keys of all tables of the job.
     pub cascade_keys: Arc<CascadeKeys>,
 }
@@ -270,7 +271,11 @@ impl TargetTables {
 
     /// Derives the cascading keys again, after tables have been added, changed or removed.
     fn link_cascades(&mut self) {
-        let keys = Arc::new(CascadeKeys::new(&self.folding));
+        let kinds = (0..)
+            .map(SchemaId)
+            .zip(&self.tables)
+            .filter_map(|(id, table)| Some((id, table.as_ref()?.kind)));
+        let keys = Arc::new(CascadeKeys::new(&self.folding, kinds.collect()));
         for table in self.tables.iter_mut().flatten() {
             table.cascade_keys = Arc::clone(&keys);
         }
@@ -278,6 +283,7 @@ impl TargetTables {
 
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
     fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
+        let kind = table.contract().kind();
         let mut table = table.on_target().into_owned();
         self.protected
             .check_writable(&table.name)
@@ -293,6 +299,7 @@ impl TargetTables {
             sql: Arc::new(TableSql::new(table).on_server(flavor)),
             events: None,
             is_loadable: true,
+            kind,
             cascade_keys: Arc::default(),
         });
         Ok(())

@@ -9,9 +9,10 @@ use peer_schema::definition::{DataType, ForeignKey, ReferenceAction};
 use peer_schema::row::{Change, Row, RowError};
 use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableKind, TableSchema};
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
+use crate::contract::{Reaction, TableEvent, Tenancy};
 
 /// The new value of each updated column, by ordinal; `None` is NULL.
 pub type NewValues = BTreeMap<usize, Option<Vec<u8>>>;
@@ -21,6 +22,8 @@ pub type NewValues = BTreeMap<usize, Option<Vec<u8>>>;
 pub struct CascadeKeys {
     /// The keys that reference each table, in the order in which InnoDB follows them.
     by_parent: HashMap<SchemaId, Vec<Reference>>,
+    /// The recorded kind of each table.
+    kinds: HashMap<SchemaId, TableKind>,
 }
 
 #[derive(Debug)]
@@ -52,7 +55,7 @@ pub struct CascadeStep<'a> {
 
 impl CascadeKeys {
     /// `tables` holds the recorded definitions, with the target's names.
-    pub fn new(tables: &GroupTables) -> Self {
+    pub fn new(tables: &GroupTables, kinds: HashMap<SchemaId, TableKind>) -> Self {
         let tables = tables.in_order();
         let by_name: HashMap<&TableName, _> = tables.iter().map(|entry| (&entry.1.schema.name, entry)).collect();
         let mut by_parent: HashMap<SchemaId, Vec<Reference>> = HashMap::new();
@@ -69,7 +72,13 @@ impl CascadeKeys {
         for references in by_parent.values_mut() {
             references.sort_by_cached_key(Reference::rank);
         }
-        Self { by_parent }
+        Self { by_parent, kinds }
+    }
+
+    /// Returns the kind of a step's table if its contract does not let a cascade change its rows.
+    pub fn forbidding_kind(&self, step: &CascadeStep<'_>) -> Option<TableKind> {
+        let kind = *self.kinds.get(&step.impact.table)?;
+        (Tenancy::exclusive(kind).decide(TableEvent::Cascade) != Reaction::Apply).then_some(kind)
     }
 
     fn references(&self, parent: SchemaId) -> &[Reference] {
@@ -91,11 +100,8 @@ impl CascadeKeys {
     /// Whether cascades from this table must follow one row at a time. That is so if SET NULL can hide a row from another key, so that
     /// the result depends on which key reaches the row first.
     pub fn depends_on_row_order(&self, table: SchemaId) -> bool {
-        let reachable = self.reachable(table);
-        reachable.iter().filter(|own| own.sets_null()).any(|own| {
-            let mut used = self.referenced_columns(own.child_id);
-            let is_sibling = |other: &&&Reference| other.child_id == own.child_id && other.key != own.key;
-            used.extend(reachable.iter().filter(is_sibling).flat_map(|other| other.child_columns()));
+        self.reachable(table).iter().filter(|own| own.sets_null()).any(|own| {
+            let used = self.referenced_columns(own.child_id);
             own.child_columns().any(|at| used.contains(&at))
         })
     }
@@ -325,7 +331,7 @@ mod tests {
         for (id, keys) in (0..).zip(tables) {
             all.set(SchemaId(id), table(id as usize, keys));
         }
-        CascadeKeys::new(&all)
+        CascadeKeys::new(&all, HashMap::new())
     }
 
     fn deleted() -> RowImpact {
@@ -388,7 +394,7 @@ mod tests {
     fn deletes_are_combined_unless_their_order_matters() {
         assert!(keys(&[&[CASCADE], &[SET_NULL]]).can_combine_deletes(ROOT));
         assert!(!keys(&[&[SET_NULL]]).can_combine_deletes(ROOT));
-        assert!(!keys(&[&[], &[SET_NULL, CASCADE]]).can_combine_deletes(ROOT));
+        assert!(!keys(&[&[], &[SET_NULL], &["FOREIGN KEY (a) REFERENCES t1 (b) ON DELETE CASCADE"]]).can_combine_deletes(ROOT));
     }
 
     #[test]
@@ -428,6 +434,6 @@ mod tests {
             all.set(SchemaId(id), table.on_target().into_owned());
         }
         let staging = staging_name(&TableName::new("s", "t1"));
-        assert_eq!(plan(&CascadeKeys::new(&all), &deleted()), [staging.table]);
+        assert_eq!(plan(&CascadeKeys::new(&all, HashMap::new()), &deleted()), [staging.table]);
     }
 }

@@ -217,6 +217,9 @@ pub struct TableFacts {
     /// The default collation of its schema.
     pub schema_collation: Option<String>,
     pub has_key: bool,
+    /// Whether the target must repeat cascades into this table.
+    #[serde(default)]
+    pub has_unlogged_cascades: bool,
     /// The table's key columns on the target, in lowercase.
     pub key: Vec<String>,
     /// The table's definition as it will be on the target; `None` if it is too long to send.

@@ -4,7 +4,7 @@ use peer_schema::definition::{ChangeIntent, Index, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{Column, ColumnRole, RowKind, RowProvenance, TableKind, TableSchema, TargetRole};
+use peer_schema::table::{Column, ColumnRole, ResyncCommand, RowKind, RowProvenance, TableKind, TableSchema, TargetRole};
 
 use crate::contract::decision::{Reaction, TableEvent, Tenancy};
 
@@ -54,6 +54,16 @@ pub fn repeats_cascades(table: &TableSchema) -> bool {
             .transforms()
             .added_columns()
             .all(|(_, role, _)| role != ColumnRole::CommitTime)
+}
+
+/// Whether a resynchronization must stop at a row outside the boundary that has the key of one of the source's rows. In two-way
+/// replication, such a row is a version of the same row.
+pub fn protects_outside_rows(table: &TableSchema) -> bool {
+    let contract = table.contract();
+    contract.boundary().is_some()
+        && contract.target() == TargetRole::Replica
+        && table.transforms().origin_filter().is_none()
+        && table.state.resync_command != Some(ResyncCommand::Explicit)
 }
 
 /// Returns the first kind of change that the job skips, and that a resynchronization would apply after all.

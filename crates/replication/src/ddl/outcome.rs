@@ -60,7 +60,7 @@ impl Entry {
     /// never see it incomplete.
     fn schedule_recopy(&mut self, old_rows: ExistingRowsAction) {
         let is_visible = self.is_complete() || self.copy.as_ref().is_some_and(CopyRow::is_compared);
-        self.table.state.is_resync_requested = false;
+        self.table.state.resync_command = None;
         self.table.state.is_staged |= old_rows.needs_clearing() && is_visible;
         // A staging table is not visible, and is created again.
         let old_rows = match old_rows {

@@ -14,7 +14,7 @@ pub(crate) mod transform;
 pub use contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
 pub use mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
 pub use recomputation::{add_inputs, is_computable};
-pub use schema::{Cascade, Column, ColumnKind, RowKey, SchemaId, Storage, TableSchema, TableState};
+pub use schema::{Cascade, Column, ColumnKind, ResyncCommand, RowKey, SchemaId, Storage, TableSchema, TableState};
 pub use transform::{
     ADDED_TEXT_CHARS, AddedColumn, AddedFrom, AddedValue, ColumnRole, Constant, Mask, OnDelete, Transforms, combined_masks,
     timestamp_bytes,

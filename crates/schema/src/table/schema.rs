@@ -77,9 +77,9 @@ pub struct TableState {
     /// `None` until a MySQL sink has taken on the table. Read it with `TableSchema::contract`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contract: Option<Box<Contract>>,
-    /// Whether an operator asked for the table's last resynchronization, as opposed to a schema change.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_resync_requested: bool,
+    /// The command that caused the table's last resynchronization; `None` if a schema change did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resync_command: Option<ResyncCommand>,
     /// The indexes that only the target has, and that its staging table must therefore get too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign_indexes: Vec<String>,
@@ -90,6 +90,14 @@ pub struct TableState {
     /// that way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_zero_fractions: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResyncCommand {
+    JobUpdate,
+    /// `peer resync` or `existing_table = "sync"`, which declare every row with a key of the source to be the job's.
+    Explicit,
 }
 
 impl TableSchema {

@@ -292,7 +292,7 @@ impl<'a> ConflictResolver<'a> {
     /// Fails if a resynchronization that no operator has asked for could overwrite local changes that never reached the source.
     pub(crate) fn require_known_local_writes(&mut self, id: SchemaId) -> Result<(), Error> {
         let table = self.committer.committed().table(id)?;
-        if table.state.is_resync_requested || self.state.local_writes.as_ref().is_none_or(|local| local.gap().is_none()) {
+        if table.state.resync_command.is_some() || self.state.local_writes.as_ref().is_none_or(|local| local.gap().is_none()) {
             return Ok(());
         }
         let missing = format!(

@@ -223,6 +223,12 @@ impl RowWriter<'_> {
         if is_taken && !displacement.may_overwrite {
             return Ok(StaleWrite::Blocked);
         }
+        if is_taken
+            && let Some(protected) = &displacement.protected
+            && self.has_row(&format!("{taken} AND {protected}")).await?
+        {
+            return Ok(StaleWrite::Blocked);
+        }
         if is_taken && !displacement.has_same_keys {
             let same_key = format!("{taken} AND {}", self.sql.exact_key_condition(after)?);
             if !self.has_row(&same_key).await? {

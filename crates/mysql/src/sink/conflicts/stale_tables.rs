@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use peer_replication::contract::{ForeignParts, Reaction, TableEvent, owned_rows, surplus_reaction};
+use peer_replication::contract::{ForeignParts, Reaction, TableEvent, owned_rows, protects_outside_rows, surplus_reaction};
 use peer_replication::resync::definition::has_same_order;
 use peer_schema::definition::{Index, IndexKind};
 use peer_schema::quote;
@@ -39,6 +39,8 @@ pub(crate) struct StaleTable {
     relaxable_keys: Vec<Index>,
     /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
     pub owned_rows: String,
+    /// The condition for the rows that must not be overwritten, even if the source has their keys.
+    pub protected_rows: Option<String>,
     /// The condition for rows that come after the chunks written so far.
     unwritten: String,
     /// The condition for rows that come after the chunks summarized so far.
@@ -50,6 +52,8 @@ pub(crate) struct StaleTable {
 pub(crate) struct Displacement {
     /// Whether an insert may overwrite a row with the same key.
     pub may_overwrite: bool,
+    /// The exceptions to `may_overwrite`.
+    pub protected: Option<String>,
     /// Whether two keys that the target regards as equal are known to be equal on the source.
     pub has_same_keys: bool,
     /// The rows that may be deleted because they have one of its unique values.
@@ -92,8 +96,10 @@ impl StaleTable {
             overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
         });
         let owned = owned_rows(&source, &current, others.iter().map(|other| &other.table)).unwrap_or_else(|| "FALSE".into());
+        let live = filter_sql(&table)?;
         Ok(Self {
-            owned_rows: format!("{} AND {owned}", filter_sql(&table)?),
+            owned_rows: format!("{live} AND {owned}"),
+            protected_rows: protects_outside_rows(&source).then(|| format!("{live} AND {owned} IS NOT TRUE")),
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             on_surplus: surplus_reaction(&source),
@@ -128,6 +134,7 @@ impl StaleTable {
         let is_restorable = self.is_ordered && !self.has_foreign_columns;
         Displacement {
             may_overwrite: may_delete || is_compared,
+            protected: self.protected_rows.clone(),
             has_same_keys: self.is_ordered,
             deletable: if may_delete && is_restorable {
                 format!("({}) AND ({})", self.unwritten, self.owned_rows)

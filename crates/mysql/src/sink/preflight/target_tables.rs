@@ -130,6 +130,10 @@ async fn check_table(
     }
     let consequence = match existing {
         Some(ExistingTable::Truncate) => "they will be deleted before the copy",
+        Some(ExistingTable::Merge) if table.has_unlogged_cascades => {
+            let expected = "an empty table, because the source does not log which rows a cascade changes";
+            return Ok(check.fail("existing rows and a cascading foreign key", expected, away));
+        }
         Some(ExistingTable::Merge) if table.has_key => "they are kept, unless the source has a row with the same key",
         Some(ExistingTable::Merge) => {
             let expected = "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key";

@@ -313,12 +313,13 @@ impl Comparer {
         let mut bytes = 0;
         for rows in rows.chunks(DISJUNCTS_MAX) {
             let keys: Vec<String> = rows.iter().map(|row| sql.key_condition(row)).collect::<Result<_, _>>()?;
-            let rest = format!(
-                "{} WHERE ({}) AND {}",
-                force_index(&stale.table, key),
-                keys.join(" OR "),
-                stale.encodable_rows()
-            );
+            let same_keys = format!("{} WHERE ({})", force_index(&stale.table, key), keys.join(" OR "));
+            if let Some(protected) = &stale.protected_rows
+                && self.count(&format!("{same_keys} AND {protected}"), target).await? > 0
+            {
+                return Err(contracts::taken_keys_error(&stale.table.name));
+            }
+            let rest = format!("{same_keys} AND {}", stale.encodable_rows());
             // A row that is not read for lack of memory is overwritten when its insert fails.
             let (found, total) = self
                 .read(stale, &rest, target, (Vec::new(), bytes), |(found, total), row| {

@@ -55,7 +55,7 @@ pub(crate) async fn prepare(
     }
     let was_staged = known.is_some_and(|known| known.state.is_staged);
     table.state.is_staged = false;
-    table.state.is_resync_requested = false;
+    table.state.resync_command = None;
     table.choose_plain_columns(server);
     table.keep_plain_columns(known);
     table.keep_generated(&Column::all(&current));

@@ -315,3 +315,15 @@ pub(crate) fn unconfirmed_rows_error(table: &TableName) -> Error {
     );
     Error::refused(diagnostic.with_table(table))
 }
+
+/// Returns the error for a row outside the boundary that has the key of a source row.
+pub(crate) fn taken_keys_error(table: &TableName) -> Error {
+    let diagnostic = Diagnostic::new(
+        ErrorCode::Unsuitable,
+        format!("table {table} on the target"),
+        "rows outside the job's `where` that have the keys of source rows",
+        "other keys in rows that the job may not have written",
+        Action::from(Remedy::ResyncTable).note("This overwrites those rows. To keep them, first change their keys."),
+    );
+    Error::refused(diagnostic.with_table(table))
+}

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
+use peer_replication::diagnostic::Action;
 use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_replication::scope::{RowSubset, may_collide, separate_origins};
 use peer_schema::quote;
@@ -152,6 +153,20 @@ pub(crate) async fn has_rows_where(session: &mut Session, table: &TableName, con
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.
 pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result<(), Error> {
     let target = table.on_target();
+    if let Some(other) = others
+        .iter()
+        .find(|other| other.table.has_unlogged_cascades() || table.has_unlogged_cascades())
+    {
+        return Err(Error::unsuitable(
+            format!("table {} on the target", target.name),
+            format!(
+                "that {} is also replicated into this table, which has a cascading foreign key",
+                other.who
+            ),
+            "one writer, because the source does not log which rows a cascade changes",
+            Action::edit_job("choose another target table with `to`"),
+        ));
+    }
     let rows = RowSubset::from_table(table);
     let key = target.key_names();
     let is_apart = |other: &&SharedTableWriter| {

@@ -341,8 +341,8 @@ impl Assembler {
         {
             return Err(self.refused(
                 format!(
-                    "a change that may have cascaded from {} to {child} through foreign key `{}`; the source applied it \
-                     as a replica, and does not log the cascades of such changes",
+                    "a change that may have cascaded from {} to {child} through foreign key `{}`, whose cascades \
+                     the source has not logged",
                     key.parent, key.name
                 ),
                 "cascades that are logged, or that a MySQL target can repeat",

@@ -321,12 +321,13 @@ impl Scope {
     /// on the target. `covered` is the transaction, if its changes to `table` are ignored because the copy includes them.
     ///
     /// A server that logs its own cascades still omits those of the row events that it applies as a replica.
-    /// The job was not checked for that case. On any other server it was, so the result is empty.
+    /// The job was not checked for that case. On any other server it was, but a parent can still be missing from the job, for
+    /// example because its `CREATE TABLE` was skipped.
     pub(super) fn lost_cascades(&self, table: &TableName, covered: Option<&TransactionId>) -> Vec<(TableName, ForeignKey)> {
-        if self.has_unlogged_cascades {
+        let parent = self.known(table);
+        if self.has_unlogged_cascades && parent.is_some() {
             return Vec::new();
         }
-        let parent = self.known(table);
         let is_lost = |child: &TableSchema, key: &ForeignKey| match parent {
             Some(parent) => {
                 let is_repeated = |cascade: &Cascade| {
@@ -335,6 +336,7 @@ impl Scope {
                 };
                 key.parent == *table && !(covered.is_none() && child.cascades.iter().any(is_repeated))
             }
+            None if self.has_unlogged_cascades => key.parent == *table && child.has_unlogged_cascades(),
             // The foreign keys of tables outside the job are unknown, so a cascade may pass from one such table to another.
             None => key.parent.schema == table.schema && self.known(&key.parent).is_none(),
         };

@@ -13,7 +13,7 @@ use peer_replication::apply::GroupTable;
 use peer_replication::apply::cascade::{CascadeKeys, CascadeStep, NewValues, RowImpact};
 use peer_replication::diagnostic::{Disposition, Remedy};
 use peer_schema::row::{Change, Row};
-use peer_schema::table::SchemaId;
+use peer_schema::table::{SchemaId, TableKind};
 use tracing::{debug, warn};
 
 use self::child_sql::{ChildSql, ROWS_PER_WRITE};
@@ -22,6 +22,7 @@ use crate::session::Session;
 use crate::session_settings::strict_mode;
 use crate::sink::rows::generated_zone::set_time_zone;
 use crate::sink::rows::packet::ROWS_TIMEOUT;
+use crate::suggested_sql::rename_to_backup;
 
 /// Duplicate value in a unique key.
 const DUPLICATE: u16 = 1062;
@@ -124,7 +125,11 @@ impl Walk<'_> {
         let is_last = self.keys.steps(step.impact()).is_empty();
         for condition in conditions {
             let condition = sql.without_updated_rows(condition, new_values)?;
-            if is_last {
+            if let Some(kind) = self.keys.forbidding_kind(step) {
+                if self.session.exists(sql.any_row(&condition)).await? {
+                    return Err(forbidden(step, kind));
+                }
+            } else if is_last {
                 self.write(&sql, &condition, new_values).await?;
             } else {
                 self.write_and_descend(step, &sql, &condition, depth).await?;
@@ -248,5 +253,18 @@ fn cannot_follow(step: &CascadeStep<'_>, reason: &str) -> Error {
         format!("foreign key `{}` {reason}", step.constraint()),
         "the source's definitions and rows",
         Remedy::Resync,
+    )
+}
+
+fn forbidden(step: &CascadeStep<'_>, kind: TableKind) -> Error {
+    let table = &step.child().schema.name;
+    Error::unsuitable(
+        format!("table {table} ({kind}) on the target"),
+        format!(
+            "foreign key `{}` cascades to rows that the source may not have had",
+            step.constraint()
+        ),
+        "only the source's rows, because the source does not log which rows a cascade changes",
+        rename_to_backup(table).then(Remedy::Resync),
     )
 }
