@@ -223,11 +223,6 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
         SecretCommand::Limit { name, to, place, .. } => {
             let limits = to.as_deref().map(read_limits).transpose()?;
             let policy = store(place)?.limit(name, limits).map_err(|error| refuse(name, &error))?;
-            if policy.limits().is_some_and(TableLimits::allows_unused_names) {
-                terminal::eprint_line(
-                    "To protect masked values after a rename too, name each table, and list the `columns` of those with masks.",
-                );
-            }
             print_policy(&policy, is_json);
             Ok(())
         }
@@ -274,7 +269,16 @@ fn read_limits(file: &Path) -> Result<TableLimits, CommandError> {
             "check the path",
         )
     })?;
-    Ok(TableLimits::of(&parse_job(&text).map_err(CommandError::invalid)?.scope()))
+    let limits = TableLimits::of(&parse_job(&text).map_err(CommandError::invalid)?.scope());
+    if limits.allows_unused_names() {
+        return Err(CommandError::local(
+            &file.display().to_string(),
+            "rules that would allow a masked table or column under a new name",
+            "limits that still hold after a rename on the source",
+            "name each table in [[tables]], and list the `columns` of those with masks",
+        ));
+    }
+    Ok(limits)
 }
 
 fn print_policy(policy: &SecretPolicy, is_json: bool) {

@@ -81,6 +81,19 @@ impl MaskChanges {
     }
 }
 
+/// Returns why the caller may not purge the job. Without it, another job could send its masked columns.
+pub(crate) fn purge_refusal(spec: &JobSpec, caller: &Caller) -> Option<Diagnostic> {
+    (spec.scope().has_masks() && !caller.has_role(Role::Admin)).then(|| {
+        Diagnostic::new(
+            ErrorCode::RoleForbids,
+            format!("masks of job {}", spec.name),
+            format!("a purge, requested by {}", caller.describe()),
+            "the role admin",
+            "have an admin purge the job",
+        )
+    })
+}
+
 fn has_same_source(one: &JobSpec, other: &JobSpec) -> bool {
     let others = other.source.servers();
     let mut pairs = one.source.servers().into_iter().cartesian_product(&others);

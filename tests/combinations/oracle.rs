@@ -77,6 +77,10 @@ impl Comparison<'_> {
         if let Some(columns) = self.topology.columns(self.table) {
             expected.retain(|[kind, name, _]| kind != "column" || columns.contains(&name.as_str()));
         }
+        // A table with other columns has only the foreign keys that cascade (docs/guides/tables.md).
+        if self.topology.masks_note(self.table) {
+            expected.retain(|[.., rule]| rule != "RESTRICT");
+        }
         for [kind, name, parts] in &mut expected {
             if kind == "unique" && self.topology.has_origin() {
                 parts.insert_str(0, "site,");
@@ -92,7 +96,13 @@ impl Comparison<'_> {
         }
         let must_keep_columns = self.topology.on_drop_column() == "skip";
         let has_column = |lines: &[[String; 3]], name: &String| lines.iter().any(|line| line[0] == "column" && line[1] == *name);
-        if must_keep_columns && let Some(name) = self.model.known_columns.iter().find(|name| !has_column(&actual, name)) {
+        if must_keep_columns
+            && let Some(name) = self
+                .model
+                .known_columns
+                .iter()
+                .find(|name| *name != OWN && !has_column(&actual, name))
+        {
             return Err(Failure::Loss(
                 self.describe(format!("column {name} is gone despite `on_ddl`")),
             ));

@@ -208,3 +208,73 @@ fn p15_wider_condition_does_not_overwrite_a_foreign_row_with_the_same_key() {
     cluster.run_suggested_commands();
     assert_rows(&cluster, "1a,2b");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_column_that_is_added_again_keeps_the_values_of_foreign_rows() {
+    let cluster = cluster_with("readded", &[TABLE], "where = \"n = 1\"");
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z', 9)"]);
+    cluster.on_source(&["ALTER TABLE {}.t DROP v", "ALTER TABLE {}.t ADD v INT"]);
+    cluster.await_failure("PEER1315");
+    cluster.await_rows(servers().target, "9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_list_partition_gains_values_and_keeps_those_of_foreign_rows() {
+    let table = format!("{TABLE} PARTITION BY LIST (id) (PARTITION p VALUES IN (1, 9))");
+    let reorganize = |values: &str| format!("ALTER TABLE {{}}.t REORGANIZE PARTITION p INTO (PARTITION p VALUES IN ({values}))");
+    let cluster = cluster_with("listvalues", &[&table], "where = \"n = 1\"");
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z', 9)"]);
+    cluster.on_source(&[
+        &reorganize("1, 2, 9"),
+        "INSERT INTO {}.t VALUES (2, 'b', 1)",
+        &reorganize("1, 2, 3"),
+    ]);
+    assert_rows(&cluster, "2b,9z");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c', 1)"]);
+    assert!(cluster.await_failure("PEER1308").to_string().contains("add a partition"));
+    cluster.on_target(&["ALTER TABLE {}.t ADD PARTITION (PARTITION q VALUES IN (3))"]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "2b,3c,9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_archived_rows_are_removed_only_by_the_operator() {
+    let setup = [
+        TABLE,
+        "ALTER TABLE {}.t ADD UNIQUE (n)",
+        "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)",
+    ];
+    let mut cluster = cluster_with("archived", &setup, "on_delete = \"skip\"");
+    cluster.start_job();
+    cluster.on_source(&["DELETE FROM {}.t", "INSERT INTO {}.t VALUES (3, 'c', 1)"]);
+    assert!(
+        cluster.await_state("paused")["failure"]
+            .to_string()
+            .contains("move the conflicting row")
+    );
+    cluster.on_target(&["DELETE FROM {}.t WHERE id = 1"]);
+    cluster.job_command("resume");
+    assert_rows(&cluster, "2b,3c");
+
+    set_rule(&mut cluster, "");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.await_failure("PEER1315");
+    cluster.await_rows(servers().target, "2b,3c");
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "3c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_staging_asks_before_it_discards_a_constraint_of_the_target() {
+    let cluster = cluster_with("owncheck", &[TABLE], "");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT own CHECK (n > 0)"]);
+    alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
+    assert!(cluster.await_failure("PEER1318").to_string().contains("constraint `own`"));
+}

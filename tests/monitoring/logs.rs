@@ -117,6 +117,7 @@ fn errors_with_values() -> Vec<Error> {
     let value = || Redactable::sensitive(text());
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
+            is_other_row_kept: false,
             is_unique_violation: false,
             shards: None,
             table: peer_schema::sql::name::TableName::new("s", "t"),

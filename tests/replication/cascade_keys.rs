@@ -270,11 +270,12 @@ fn p17_keys_that_cannot_be_followed_are_refused() {
         "CREATE TABLE {}.address (id INT PRIMARY KEY, c INT)",
         "INSERT INTO {}.address VALUES (9, 1)",
     ]);
-    cluster.job.sink = "existing_table = \"merge\"\n".into();
+    cluster.job.sink = "existing_table = \"merge\"\non_ddl = { truncate = \"skip\" }\n".into();
     cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\nto = { plain_columns = [\"g\"] }\n");
     let refusal = cluster.refusal(&["submit", &cluster.file()]);
     for reason in [
         "SET NULL competes",
+        "skips TRUNCATE",
         "cannot compute column `g`",
         "existing rows and a cascading",
     ] {
@@ -286,19 +287,26 @@ fn p17_keys_that_cannot_be_followed_are_refused() {
 #[ignore = "needs MySQL"]
 fn p15_cascade_spares_the_rows_that_a_skipped_truncate_has_saved() {
     let mut cluster = shop("cassaved");
+    cluster.on_source(&["DROP TABLE {}.address"]);
     cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
-    start(&cluster, SHOP);
-    cluster.on_source(&["TRUNCATE {}.address", "DELETE FROM {}.customer WHERE id = 1"]);
-    let failure = cluster.await_failure("PEER1315").to_string();
-    assert!(failure.contains("RENAME TABLE") && failure.contains("resync"), "{failure}");
-    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.address"), 3);
-    cluster.on_target(&["RENAME TABLE {}.address TO {}.saved"]);
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
+    cluster.start_job();
+    cluster.on_source(&[
+        "USE {}",
+        "TRUNCATE orders",
+        "ALTER TABLE orders ADD FOREIGN KEY (c) REFERENCES customer (id) ON DELETE CASCADE",
+        "DELETE FROM customer WHERE id = 3",
+    ]);
+    assert!(cluster.await_failure("PEER1315").to_string().contains("do not skip TRUNCATE"));
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.orders"), 1);
+    cluster.job.sink.clear();
+    cluster.cli(&["submit", "--update", &cluster.file()]);
     cluster.cli(&["resync", &cluster.job.name, "--yes", "--wait"]);
     cluster.on_source(&[
-        "INSERT INTO {}.address VALUES (2, 2), (3, 3)",
+        "INSERT INTO {}.orders VALUES (1, 1), (2, 2)",
         "DELETE FROM {}.customer WHERE id = 2",
     ]);
-    cluster.await_caught_up(SHOP);
+    cluster.await_caught_up(&["customer", "orders"]);
 }
 
 fn assert_skipped_statement_stops_a_cascade(name: &str, kind: &str, statements: &[&str]) {

@@ -31,7 +31,8 @@ const MARKER: &str = "P18MARKER";
 /// Occurs in the values that may be sent.
 const CONTROL: &str = "P18CONTROL";
 const PLAIN: &str = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n";
-const MASKED: &str = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nmask = { email = { keep_last = 1 } }\n";
+const MASKED: &str =
+    "[[tables]]\nschema = \"{}\"\ntable = \"t\"\ncolumns = [\"id\", \"note\", \"email\"]\nmask = { email = { keep_last = 1 } }\n";
 
 /// Creates the table `t`, whose `email` the job masks, and the unselected table `payroll`.
 fn masked_job(builder: ClusterBuilder) -> TestCluster {
@@ -265,7 +266,8 @@ fn p18_hostile_member_gets_nothing_beyond_the_limits_of_the_secret() {
     let builder = TestCluster::builder("limited").private_source(&["--binlog-row-metadata=FULL"]);
     let mut cluster = masked_job(builder.two_sites(1, 1));
     cluster.on_source(&["CREATE VIEW {}.view_t AS SELECT * FROM {}.t"]);
-    cluster.job.extra += &cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"/view_.*/\"\n");
+    cluster.job.extra +=
+        &cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"/view_.*/\"\ncolumns = [\"id\", \"note\", \"email\"]\n");
     cluster.cli(&["submit", &limit_secret(&cluster, "sh-1"), "--allow-missing"]);
     cluster.await_state("streaming");
     insert(&cluster, 2);
@@ -434,5 +436,6 @@ fn p18_only_an_admin_weakens_a_mask_and_the_plan_and_audit_name_it() {
     cluster.cli(&["submit", "--update", &cluster.file()]);
     let audit = cluster.cli(&["cluster", "audit"]).to_string();
     assert!(audit.contains("weaken-mask"), "{audit}");
+    assert!(refusal(&["purge", &name, "--yes"]).contains("PEER2202"));
     assert!(refusal(&["revert", &name, "1"]).contains("PEER2202"));
 }

@@ -213,6 +213,8 @@ pub struct MismatchedRow {
     pub kind: ConflictKind,
     /// Whether the conflict is with a different row, which already has one of this row's new unique key values.
     pub is_unique_violation: bool,
+    /// Whether that row is archived or foreign, so that a resynchronization would leave it.
+    pub is_other_row_kept: bool,
     /// Names the shards that write to the table, if a duplicate may come from two of them.
     pub shards: Option<String>,
     /// What the source did: `insert`, `update` or `delete`.
@@ -236,8 +238,8 @@ impl MismatchedRow {
         let fix = match self.kind {
             ConflictKind::Concurrent => "choose an `on_conflict` policy for both jobs (docs/guides/two-way.md)".into(),
             _ if self.shards.is_some() => Action::edit_job(format!("rename the target table, remove `merge`, and {ORIGIN_FIX}")),
-            // A resynchronization would meet a copied row's conflict again.
-            _ if gtid.is_empty() => "move the conflicting row out of the target table".into(),
+            // A resynchronization would meet the same conflict again.
+            _ if gtid.is_empty() || self.is_other_row_kept => "move the conflicting row out of the target table".into(),
             _ => Remedy::ResyncTable.into(),
         };
         let Self { table, operation, .. } = self;

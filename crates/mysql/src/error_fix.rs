@@ -59,6 +59,7 @@ pub(crate) fn suggested_fix(code: u16, message: &Redactable, table: Option<&Tabl
     let quoted = table.map_or_else(|| "the table".to_owned(), quote::table);
     let specific = match code {
         1049 | 1054 | 1146 if table.is_some() => Some(Remedy::ResyncTable.into()),
+        1526 => Some(format!("on the target, add a partition for this value to {quoted}").into()),
         1236 if server_message::is_anonymous_refused(message) => Some(
             Action::sql("SET GLOBAL gtid_mode = ON_PERMISSIVE")
                 .on(Side::Source)

@@ -13,10 +13,11 @@ use crate::actors::requests::target_commands::purge_target;
 use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
-use crate::commands::error::CommandError;
+use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_during_switch};
+use crate::commands::mask_changes::purge_refusal;
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 
 /// Delete a job and its progress; your tables are kept
@@ -61,7 +62,11 @@ impl PeerCommand for Purge {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        refuse_during_switch(&*live_job(peer, &self.job)?)?;
+        let record = live_job(peer, &self.job)?;
+        refuse_during_switch(&record)?;
+        if let Some(refusal) = record.job_spec().and_then(|spec| purge_refusal(&spec, peer.caller())) {
+            return Err(CommandError::new(CommandErrorKind::Forbidden, refusal));
+        }
         if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {
             return Err(CommandError::exists(pair::needed_by_reverse_error(&self.job, &other.name)));
         }

@@ -6,6 +6,7 @@ use crate::combinations::Outcome;
 use crate::combinations::scenario::{Scenario, commands, schema_changes, writes};
 use crate::combinations::site::{self, Site};
 use crate::combinations::topology::{Job, Kind, Table};
+use crate::support::accounts;
 use crate::support::wait::until;
 
 /// Damage to a table on site B. No job notices it unless a change hits it.
@@ -144,6 +145,11 @@ fn lose_progress(scenario: &mut Scenario<'_>, job: Job) {
 
 pub fn write_in_statement_format(scenario: &mut Scenario<'_>) {
     let db = &mut scenario.db;
+    // Without this privilege, the neighbor would ask for it, to rule out a trigger.
+    db.run_unlogged(
+        Site::A,
+        &format!("GRANT TRIGGER ON {}.* TO {}", db.topology.schema(Site::A), accounts::SOURCE),
+    );
     let table = db.draw_table();
     let sql = writes::insert(db, Site::A, table);
     db.run(

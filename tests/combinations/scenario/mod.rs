@@ -259,6 +259,18 @@ impl<'a> Scenario<'a> {
     /// Returns the topology and the steps so far, and the peer's log if it was requested.
     pub fn report(&mut self) -> String {
         self.flush_journal();
+        for (site, session) in &mut self.db.sessions {
+            for file in session.column("SHOW BINARY LOGS") {
+                let events = session.records::<6>(&format!("SHOW BINLOG EVENTS IN '{file}'"));
+                let alterations = events
+                    .iter()
+                    .map(|[.., text]| text)
+                    .filter(|text| text.contains("ALTER TABLE"));
+                self.operator
+                    .journal
+                    .extend(alterations.map(|sql| format!("-- logged on {site:?}: {sql}")));
+            }
+        }
         let log = variable("LOG")
             .map(|_| self.operator.peers.members[0].log())
             .unwrap_or_default();

@@ -87,6 +87,7 @@ pub(super) async fn check(
             schema.cascades.clear();
         }
         findings.extend(other_engine(&schema));
+        findings.extend(cascade_into_archive(&schema, spec));
         tables.parents.extend(
             schema
                 .definition
@@ -120,27 +121,45 @@ pub(super) async fn check(
     Ok(tables)
 }
 
-/// Checks the tables against the limits of the source's secret, and that the binary log allows enforcing those limits.
+/// Checks the job against the limits of its secret, and that the binary log can authenticate the columns that are hidden.
 async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<Vec<Diagnostic>, Error> {
-    let Some(limits) = credentials::secret_limits(session.connector(), spec)? else {
-        return Ok(Vec::new());
+    let limits = credentials::secret_limits(session.connector(), spec)?;
+    let mut faults: Vec<Diagnostic> = tables
+        .iter()
+        .filter_map(|table| limits.as_ref()?.check(table).err())
+        .collect();
+    let (severity, expected) = match limits {
+        Some(limits) if tables.iter().any(|table| limits.needs_logged_names(&table.name)) => {
+            (Severity::Fail, "FULL, because the source's secret limits columns or rows")
+        }
+        _ if spec.scope().has_masks() => (
+            Severity::Warn,
+            "FULL, so that a writer on the target cannot misname a masked column",
+        ),
+        _ => return Ok(faults),
     };
-    let mut faults: Vec<Diagnostic> = tables.iter().filter_map(|table| limits.check(table).err()).collect();
-    if !tables.iter().any(|table| limits.needs_logged_names(&table.name)) {
-        return Ok(faults);
-    }
     let setting = global(session, "binlog_row_metadata").await?;
     let fix = match setting.as_deref() {
         Some("FULL") => return Ok(faults),
         Some(_) => session.flavor().advice("binlog_row_metadata", "'FULL'").on(Side::Source),
+        None if severity == Severity::Warn => Action::manual("let only trusted accounts write to the target's meta schema"),
         None => Action::manual("limit the secret to a job file without `mask`, `columns` and `where`"),
     };
-    faults.push(Check::new(ErrorCode::ColumnNamesNotLogged, "binlog_row_metadata").fail(
-        setting.unwrap_or_else(|| "a server without this setting".to_owned()),
-        "FULL, because the source's secret limits columns or rows",
-        fix,
-    ));
+    let found = setting.unwrap_or_else(|| "a server without this setting".to_owned());
+    faults.push(Check::new(ErrorCode::ColumnNamesNotLogged, "binlog_row_metadata").finding(severity, found, expected, fix));
     Ok(faults)
+}
+
+/// A cascade would reach the rows that a skipped `TRUNCATE` has saved.
+fn cascade_into_archive(table: &TableSchema, spec: &JobSpec) -> Option<Diagnostic> {
+    let object = format!("table {} of the source", table.name);
+    (table.has_unlogged_cascades() && spec.sink.as_mysql()?.skips_truncate()).then(|| {
+        Check::new(ErrorCode::SourceTable, &object).fail(
+            "a cascading foreign key, in a job that skips TRUNCATE",
+            "only the source's rows on the target, because the source does not log which rows a cascade changes",
+            Action::edit_job("set truncate = \"pause\" in `on_ddl` instead"),
+        )
+    })
 }
 
 /// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.

@@ -305,8 +305,8 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
                 contracts::move_boundary(&mut session, known, table, settings.existing_rows()).await?;
                 contracts::join(&mut session, &meta, &job, table, &others).await?;
             }
-            if is_requested && table.contract().history().provenance == RowProvenance::Unconfirmed {
-                table.amend_contract(|history| history.provenance = RowProvenance::Own);
+            if is_requested {
+                table.amend_contract(|history| history.confirm(settings.existing_rows().has_truncated_rows));
             }
             preparation::prepare(&mut session, known, table, &others, settings.on_ddl()).await
         });

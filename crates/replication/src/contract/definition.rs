@@ -420,7 +420,18 @@ impl<'a> Reconciliation<'a> {
             table.after.period.clone_from(&wanted.period);
         }
         let is_examined = self.intent.is_some() || self.tenancy.is_replica();
-        if is_examined && recorded.partitioning != wanted.partitioning && !have_same_partitions(self.current, wanted) {
+        let partitions = self.current.partitioning.as_ref().zip(wanted.partitioning.as_ref());
+        let differs =
+            !have_same_partitions(self.current, wanted) || partitions.is_some_and(|(own, new)| new.lists_more_than(own));
+        let is_addition = self.shards.is_empty()
+            && wanted
+                .partitioning
+                .as_ref()
+                .zip(recorded.partitioning.as_ref())
+                .is_some_and(|(new, old)| new.extends(old));
+        let discards_rows =
+            !self.tenancy.is_replica() && !is_addition && partitions.is_some_and(|(own, new)| own.lists_more_than(new));
+        if is_examined && recorded.partitioning != wanted.partitioning && differs && !discards_rows {
             table.after.partitioning.clone_from(&wanted.partitioning);
             table.intent.repartitions = self.intent.is_none_or(|intent| intent.repartitions);
             // The target may have kept partitions that the source has dropped.

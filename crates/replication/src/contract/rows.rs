@@ -1,5 +1,6 @@
 //! The rows, columns and indexes of a target table that a job owns.
 
+use peer_schema::definition::compare::matching_check;
 use peer_schema::definition::{ChangeIntent, Index, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::has_name;
@@ -150,6 +151,8 @@ pub fn has_key_of(current: &TableDefinition, wanted: &TableDefinition) -> bool {
 pub struct ForeignParts {
     pub columns: Vec<String>,
     pub indexes: Vec<String>,
+    /// Foreign keys and checks.
+    pub constraints: Vec<String>,
 }
 
 impl ForeignParts {
@@ -160,7 +163,21 @@ impl ForeignParts {
             !has_name(&contract.history().retired_columns, name) && given.iter().all(|given| given.column(name).is_none())
         };
         let indexes = current.indexes.iter().map(|index| index.name.clone());
+        // An online schema change may have changed the name and the parent of one of the job's keys.
+        let given_keys = || given.iter().flat_map(|given| &given.foreign_keys);
+        let keys = current
+            .foreign_keys
+            .iter()
+            .filter(|key| !given_keys().any(|own| own.name == key.name || own.columns == key.columns));
+        let checks = current
+            .checks
+            .iter()
+            .filter(|check| given.iter().all(|given| matching_check(check, &given.checks).is_none()));
         Self {
+            constraints: keys
+                .map(|key| key.name.clone())
+                .chain(checks.map(|check| check.name.clone()))
+                .collect(),
             columns: current
                 .columns
                 .iter()
@@ -171,5 +188,72 @@ impl ForeignParts {
                 .filter(|name| given.iter().all(|given| given.index(name).is_none()))
                 .collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::fixtures::parsed;
+    use peer_schema::sql::name::TableName;
+    use peer_schema::table::RowHistory;
+
+    use super::*;
+    use crate::scope::TableSelector;
+    use crate::scope::table_map::with_map;
+
+    fn table(parts: &str, rule: &str) -> TableSchema {
+        let sql = format!("CREATE TABLE t (id int NOT NULL, {parts}, PRIMARY KEY (id)) DEFAULT CHARSET=latin1");
+        let mut wanted = TableSelector::default();
+        wanted.selection.rules = vec![toml::from_str(&format!("schema = 's'\n{rule}")).unwrap()];
+        let table = TableSchema::defined(TableName::new("s", "t"), (*parsed(&sql)).clone());
+        let mut table = with_map(table, &wanted, &[]).unwrap();
+        table.set_contract(TargetRole::Replica, RowHistory::default());
+        table
+    }
+
+    #[test]
+    fn surplus_rows_are_removed_only_on_evidence() {
+        use Reaction::{Apply, Mark, Skip, Stop};
+        for (rule, expected) in [
+            ("", [Apply, Stop, Skip]),
+            ("where = 'v < 9'", [Apply, Stop, Skip]),
+            ("on_delete = { set = 'gone' }", [Mark, Stop, Skip]),
+            ("on_delete = 'skip'", [Skip; 3]),
+            ("merge = true", [Skip; 3]),
+        ] {
+            let mut table = table("v int", rule);
+            let actual = [RowProvenance::Own, RowProvenance::Unconfirmed, RowProvenance::Mixed].map(|provenance| {
+                table.amend_contract(|history| history.provenance = provenance);
+                surplus_reaction(&table)
+            });
+            assert_eq!(actual, expected, "{rule}");
+        }
+    }
+
+    #[test]
+    fn slice_owns_nothing_in_a_table_without_its_column() {
+        let slice = table("v int", "where = 'v < 9'");
+        assert!(owned_rows(&slice, &slice.definition, [].iter()).unwrap().contains("`v`"));
+        assert_eq!(owned_rows(&slice, &table("w int", "").definition, [].iter()), None);
+    }
+
+    #[test]
+    fn only_a_wider_boundary_column_keeps_the_identity_of_rows() {
+        let slice = |column| table(column, "where = 'v < 9'").live_target_definition().into_owned();
+        assert_eq!(missed_key_event(&slice("v int"), &slice("v bigint")), None);
+        assert_eq!(
+            missed_key_event(&slice("v int"), &slice("v tinyint")),
+            Some(TableEvent::RewriteKey)
+        );
+    }
+
+    #[test]
+    fn renamed_foreign_key_is_not_foreign() {
+        let key = |name: &str, column: &str| format!("CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES p (id)");
+        let own = table(&format!("v int, {}", key("f", "v")), "");
+        let current = table(&format!("v int, w int, {}, {}", key("_f", "v"), key("g", "w")), "");
+        let foreign = ForeignParts::new(&own, &current.definition, &[&own.definition]);
+        assert_eq!(foreign.columns, ["w"]);
+        assert_eq!(foreign.constraints, ["g"]);
     }
 }

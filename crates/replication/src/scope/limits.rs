@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peer_schema::definition::PRIMARY;
+use peer_schema::definition::compare::{Likeness, column_likeness};
 use peer_schema::filter::parse::parse;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::table::compatibility::can_store;
 use peer_schema::table::{Column, Mask, TableSchema, is_computable};
 use serde::{Deserialize, Serialize};
 
@@ -211,17 +213,30 @@ impl TableLimit {
         derived.find(|name| self.mask_of(name).is_none() && is_revealed(name))
     }
 
-    /// Whether the source task would compute a column of `stored` from a hidden column, although the server does not.
+    /// Whether the source task may compute a column of `stored` from a hidden column in another way than the server does.
     pub(super) fn invents_expression(&self, stored: &TableSchema, actual: Option<&TableSchema>) -> bool {
-        let mut computed = (0..stored.columns.len()).filter(|at| is_computable(stored, *at));
-        computed.any(|at| {
-            let reads = |table: &TableSchema, input: &Column| {
-                let derived = table.definition.derived_columns(&input.name);
-                derived.iter().any(|name| is_same_name(name, &stored.columns[at].name))
-            };
-            let mut hidden = stored.columns.iter().filter(|column| self.hides(&column.name));
-            hidden.any(|input| reads(stored, input) && !actual.is_some_and(|actual| reads(actual, input)))
-        })
+        let is_authentic = |name: &str| {
+            let columns = stored
+                .definition
+                .column(name)
+                .zip(actual.and_then(|actual| actual.definition.column(name)));
+            columns.is_some_and(|(own, other)| column_likeness(own, other) == Likeness::Same)
+        };
+        let hidden = stored.columns.iter().filter(|column| self.hides(&column.name));
+        (0..stored.columns.len()).any(|at| is_computable(stored, at))
+            && !hidden
+                .flat_map(|input| stored.definition.derived_columns(&input.name))
+                .all(is_authentic)
+    }
+
+    /// Whether `stored` may give the filter or the masks another effect than they have now, in a way that column names do not show.
+    pub(super) fn may_misstate_columns(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
+        let compares_alike = |name: &String| {
+            column_of(stored, name)
+                .zip(column_of(actual, name))
+                .is_some_and(|(own, now)| can_store(&now.kind, &own.kind) && now.collation == own.collation)
+        };
+        !self.filter_columns().iter().all(compares_alike) || self.derived_column(stored, actual).is_some()
     }
 
     /// Whether the limit holds for a query that is built from `stored`, and runs on a table that is defined as `actual`.

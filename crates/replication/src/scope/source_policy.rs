@@ -117,6 +117,13 @@ impl SourcePolicy {
 
     /// Compares a definition that has passed `check` with the source's current one, which is `None` if the table is gone.
     pub fn sendable_rows(&self, stored: &TableSchema, actual: Option<&TableSchema>) -> SendableRows {
+        let of_secret = self.secret.as_ref().and_then(|secret| secret.limits.find(&stored.name));
+        if of_secret
+            .zip(actual)
+            .is_some_and(|(limit, actual)| limit.may_misstate_columns(stored, actual))
+        {
+            return SendableRows::None;
+        }
         let judge = |limit: &TableLimit| match actual {
             _ if limit.invents_expression(stored, actual) => SendableRows::None,
             Some(actual) if !limit.holds_for_events(stored, actual) => SendableRows::EarlierEvents,
@@ -152,7 +159,7 @@ mod tests {
     use crate::scope::selector::TableSelector;
     use crate::scope::table_map::with_map;
 
-    const COLUMNS: &str = "n varchar(9), e varchar(9)";
+    const COLUMNS: &str = "n varchar(99), e varchar(99)";
     const MASK: &str = "mask = { e = { keep_last = 2 } }";
 
     fn limits(rule: &str) -> TableLimits {
@@ -175,6 +182,11 @@ mod tests {
             (MASK, "columns = ['id', 'n']", true),
             ("", "where = 'id > 1'", true),
             (MASK, "", false),
+            (
+                "mask = { e = { hash = { secret = 'a' } } }",
+                "mask = { e = { hash = { secret = 'b' } } }",
+                false,
+            ),
             (MASK, "mask = { e = { keep_last = 3 } }", false),
             (MASK, "columns = ['id']\nwhere = \"e > 'a'\"", false),
             ("columns = ['id', 'n']", MASK, false),
@@ -197,6 +209,25 @@ mod tests {
     }
 
     #[test]
+    fn check_does_not_hide_an_expression() {
+        let mut stored = table("n varchar(99) AS (lcase(`e`)), e varchar(99)", "");
+        stored.map = table(COLUMNS, MASK).map;
+        let column = &mut stored.definition_mut().columns[1];
+        column.check = column.generated.clone().map(|generated| generated.expression);
+        assert!(SourcePolicy::new(limits(MASK), None).check(&stored).is_err());
+    }
+
+    #[test]
+    fn secret_withholds_rows_whose_filter_sees_other_labels() {
+        let rule = "where = \"g = 'eu'\"";
+        let policy = SourcePolicy::new(limits(rule), Some(SecretLimits::new("src".into(), limits(rule))));
+        let actual = table("g enum('eu','us'), added int", "");
+        let sendable = |stored| policy.sendable_rows(&table(stored, rule), Some(&actual));
+        assert_eq!(sendable("g enum('us','eu')"), SendableRows::None);
+        assert_eq!(sendable("g enum('eu')"), SendableRows::Events);
+    }
+
+    #[test]
     fn masked_column_cannot_be_declared_the_key() {
         let mut stored = table(COLUMNS, MASK);
         stored.key.as_mut().unwrap().columns = vec![2];
@@ -206,7 +237,7 @@ mod tests {
     #[test]
     fn secret_refuses_a_table_whose_masked_column_may_have_another_name() {
         let secret = SecretLimits::new("src".into(), limits(MASK));
-        assert!(secret.check(&table("mail varchar(9)", "")).is_err());
+        assert!(secret.check(&table("mail varchar(99)", "")).is_err());
     }
 
     #[test]
@@ -214,13 +245,13 @@ mod tests {
         let policy = SourcePolicy::new(limits(MASK), None);
         for (actual, expected) in [
             (COLUMNS, SendableRows::All),
-            ("n varchar(9), x int, e varchar(9)", SendableRows::All),
-            ("m varchar(9), e varchar(9)", SendableRows::Events),
-            ("n varchar(9), e varchar(20)", SendableRows::Events),
-            ("e varchar(9)", SendableRows::Events),
-            ("e varchar(9), n varchar(9)", SendableRows::EarlierEvents),
-            ("n varchar(9), mail varchar(9)", SendableRows::EarlierEvents),
-            ("n varchar(9) AS (upper(`e`)), e varchar(9)", SendableRows::EarlierEvents),
+            ("n varchar(99), x int, e varchar(99)", SendableRows::All),
+            ("m varchar(99), e varchar(99)", SendableRows::Events),
+            ("n varchar(99), e varchar(200)", SendableRows::Events),
+            ("e varchar(99)", SendableRows::Events),
+            ("e varchar(99), n varchar(99)", SendableRows::EarlierEvents),
+            ("n varchar(99), mail varchar(99)", SendableRows::EarlierEvents),
+            ("n varchar(99) AS (upper(`e`)), e varchar(99)", SendableRows::EarlierEvents),
         ] {
             assert_eq!(
                 policy.sendable_rows(&table(COLUMNS, MASK), Some(&table(actual, ""))),

@@ -157,12 +157,17 @@ impl ColumnDefinition {
     }
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.value_expressions().chain(&self.check)
+    }
+
+    /// Returns the expressions from which the column gets its values.
+    pub(crate) fn value_expressions(&self) -> impl Iterator<Item = &Expression> {
         let default = match &self.default {
             Some(ColumnDefault::Expression(expression)) => Some(expression),
             _ => None,
         };
         let generated = self.generated.iter().map(|generated| &generated.expression);
-        generated.chain(default).chain(&self.check)
+        generated.chain(default)
     }
 
     pub(crate) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expression> {

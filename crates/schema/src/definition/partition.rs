@@ -243,6 +243,29 @@ impl Partitioning {
         Ok(())
     }
 
+    /// Whether both partition by `LIST`, and `other` lacks one of this list's values. `REORGANIZE PARTITION` silently deletes the rows
+    /// with such a value.
+    pub fn lists_more_than(&self, other: &Self) -> bool {
+        let listed = other.listed_values();
+        !listed.is_empty() && self.listed_values().iter().any(|value| !listed.contains(value))
+    }
+
+    fn listed_values(&self) -> Vec<Vec<Term>> {
+        let bounds = self
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.bound.clone())
+            .filter(|_| self.method.kind.starts_with("LIST"));
+        let lists: Vec<Expression> = bounds.map(|(_, values)| values.unwrap_or_default()).collect();
+        let values = lists.iter().flat_map(|list| list.0.split(|term| *term == Term::Symbol(",")));
+        values.map(|value| Expression(value.to_vec()).normal_form()).collect()
+    }
+
+    /// Whether this is the result of `ADD PARTITION` on `other`.
+    pub fn extends(&self, other: &Self) -> bool {
+        self.method == other.method && self.partitions.starts_with(&other.partitions)
+    }
+
     fn has_default_names(&self) -> bool {
         self.partitions
             .iter()

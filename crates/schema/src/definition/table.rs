@@ -408,7 +408,7 @@ impl TableDefinition {
         loop {
             let is_source = |operand: &str| is_same_name(operand, name) || derived.iter().any(|own| is_same_name(own, operand));
             let is_next = |column: &&ColumnDefinition| {
-                let mut expressions = column.expressions().filter(|own| column.check.as_ref() != Some(own));
+                let mut expressions = column.value_expressions();
                 !is_source(&column.name) && expressions.any(|own| own.columns().any(is_source))
             };
             match self.columns.iter().find(is_next) {

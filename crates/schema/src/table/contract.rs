@@ -72,6 +72,17 @@ pub struct RowHistory {
     pub retired_columns: Vec<String>,
 }
 
+impl RowHistory {
+    /// Records a `peer resync`, which declares the rows within the boundary to be the job's. Rows that a skipped `TRUNCATE` has saved
+    /// stay only if the job still skips that statement.
+    pub fn confirm(&mut self, skips_truncate: bool) {
+        if self.provenance == RowProvenance::Unconfirmed {
+            self.provenance = RowProvenance::Own;
+        }
+        self.has_truncated_rows &= skips_truncate;
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contract {
     pub(super) kind: TableKind,

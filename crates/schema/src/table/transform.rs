@@ -116,14 +116,14 @@ impl Mask {
         matches!(self, Self::Null | Self::Value(_))
     }
 
-    /// A constant hides the most, then a hash, and then `keep_last` with the fewest characters.
+    /// A constant hides the most, then a hash, and then `keep_last` with the fewest characters. Hashes with different keys are incomparable.
     pub fn hides_as_much_as(&self, other: &Self) -> bool {
         let revealed = |mask: &Self| match mask {
             Self::Null | Self::Value(_) => 0,
             Self::Hash { .. } => 1,
             Self::KeepLast(count) => 2 + u32::from(*count),
         };
-        revealed(self) <= revealed(other)
+        self == other || self.is_constant() || revealed(self) < revealed(other)
     }
 }
 

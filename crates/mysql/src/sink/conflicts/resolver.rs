@@ -642,6 +642,9 @@ impl<'a> ConflictResolver<'a> {
         if conflict.kind == ConflictKind::Duplicate && conflict.resolution.outcome == OnConflict::Pause && !conflicts.is_paused {
             let (owner, progress) = self.committer.owner_and_progress();
             conflict.shards = shared::colliding_shards(owner, &progress.get().tables, progress.table(change.table())?).await?;
+            if let Some(duplicates) = &conflict.unique_violation {
+                conflict.is_other_row_kept = StaleTable::keeps_any(self.committer, change.table(), duplicates).await?;
+            }
         }
         conflicts.push(conflict);
         Ok(false)

@@ -17,7 +17,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_schema::quote;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, SchemaId};
+use peer_schema::table::{Column, SchemaId, TableKind};
 use tracing::warn;
 
 use crate::canonical::{self, RowEncoder};
@@ -80,8 +80,10 @@ pub(crate) struct RowConflict {
     pub condition: String,
     pub incoming: SourceChange,
     pub found: Vec<RowDisplay>,
-    /// The conflicting rows have different keys, but share a unique value with this row.
-    pub is_unique_violation: bool,
+    /// The condition for the conflicting rows, if they have different keys, but share a unique value with this row.
+    pub unique_violation: Option<String>,
+    /// See `MismatchedRow::is_other_row_kept`.
+    pub is_other_row_kept: bool,
     /// See `MismatchedRow::shards`.
     pub shards: Option<String>,
     pub resolution: Resolution,
@@ -93,7 +95,8 @@ impl RowConflict {
         let row = MismatchedRow {
             table: self.table.clone(),
             kind: self.kind,
-            is_unique_violation: self.is_unique_violation,
+            is_unique_violation: self.unique_violation.is_some(),
+            is_other_row_kept: self.is_other_row_kept,
             shards: self.shards.clone(),
             operation: self.incoming.operation.clone(),
             key: Redactable::sensitive(&self.key),
@@ -142,7 +145,9 @@ impl RowWriter<'_> {
             return Ok(None);
         };
         let attempt = self.attempt(&effect, self.policy.check).await?;
-        if attempt == Attempt::Applied || self.has_paused && self.has_result(change).await? {
+        // In a shared table, an identical row may be another writer's.
+        let may_be_done = self.has_paused && !matches!(self.table.kind, TableKind::Shared | TableKind::SharedArchive);
+        if attempt == Attempt::Applied || may_be_done && self.has_result(change).await? {
             return Ok(None);
         }
         if attempt == Attempt::Duplicate && self.revive(change, &effect).await? {
@@ -619,7 +624,9 @@ impl RowWriter<'_> {
                 before: before.map(|row| display(table, row)),
                 after: after.map(|row| display(table, row)),
             },
-            is_unique_violation: kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken),
+            unique_violation: (kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken))
+                .then(|| blocking.duplicate_condition.clone().unwrap_or_else(|| "FALSE".into())),
+            is_other_row_kept: false,
             shards: None,
             found: own.chain(&blocking.duplicates).cloned().collect(),
             resolution: Resolution {

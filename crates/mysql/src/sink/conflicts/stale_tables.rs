@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::schema::inspect;
 use crate::sink::committer::Committer;
 use crate::sink::tables::contracts;
+use crate::sink::tables::shared::has_rows_where;
 use crate::source::chunks::chunk_reader::filter_sql;
 use crate::source::chunks::key_range;
 
@@ -78,9 +79,10 @@ impl StaleTable {
         let foreign = ForeignParts::new(&source, &current, &[&table.definition]);
         // The job's rows have no values in a column that only other shards replicate.
         let is_of_shard = |name: &String| {
-            others
-                .iter()
-                .any(|other| other.table.on_target().definition.column(name).is_some())
+            others.iter().any(|other| {
+                other.table.on_target().definition.column(name).is_some()
+                    || other.table.contract().history().retired_columns.contains(name)
+            })
         };
         let has_foreign_columns = !foreign.columns.iter().all(is_of_shard);
         let is_relaxable = |index: &&Index| {
@@ -109,6 +111,21 @@ impl StaleTable {
             unsummarized: unwritten.clone(),
             unwritten,
         })
+    }
+
+    /// Whether a resynchronization would leave one of the committed rows that match `condition`, even if the source lacked it.
+    pub(crate) async fn keeps_any(committer: &mut Committer, id: SchemaId, condition: &str) -> Result<bool, Error> {
+        let (owner, progress) = committer.owner_and_progress();
+        let table = progress.table(id)?;
+        if surplus_reaction(table) == Reaction::Skip {
+            return Ok(true);
+        }
+        let Some(boundary) = table.contract().widest_boundary() else {
+            return Ok(false);
+        };
+        let part = table.owned_part(Some(&boundary));
+        let outside = format!("{condition} AND ({}) IS NOT TRUE", filter_sql(&part)?);
+        has_rows_where(&mut *owner.control().await?, &part.name, &outside).await
     }
 
     /// Records that the chunk that ends at `high` has been summarized.

@@ -176,7 +176,7 @@ pub(super) async fn plan(
     }
     let mut foreign = ForeignParts::new(before, &planned.current, &[&planned.before, &planned.after]);
     if before.state.is_staged {
-        foreign.columns.clear();
+        foreign = ForeignParts::default();
     } else {
         after.state.foreign_indexes.clone_from(&foreign.indexes);
         after.state.replaced_rows = before.contract().widest_boundary();
@@ -282,6 +282,8 @@ fn is_extension(step: &DdlStep, before: &TableSchema, after: &TableSchema, inten
         && intent.dropped_columns.is_empty()
         && intent.renamed_columns.is_empty()
         && !intent.ignores_errors
+        && before.contract().history().retired_columns.is_empty()
+        && before.definition.partitioning == after.definition.partitioning
         && before.key_names() == after.key_names()
         && before.definition.required_columns() == after.definition.required_columns()
         && before
@@ -337,6 +339,10 @@ fn discarded_by_staging(at: &DdlContext, table: &TableSchema, foreign: &ForeignP
         .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
     (foreign.columns.first())
         .map(|column| format!("column `{column}`, which only the target has"))
+        .or(foreign
+            .constraints
+            .first()
+            .map(|name| format!("constraint `{name}`, which only the target has")))
         .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
         .or(discarded_by_resync(at, table).map(str::to_owned))
         .or_else(|| (surplus_reaction(table) == Reaction::Stop).then(|| "any rows that the job has not written".into()))

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peer_replication::contract::Occupancy;
+use peer_replication::contract::{Occupancy, Reaction, surplus_reaction};
 use peer_replication::copy::deferred_indexes;
 use peer_replication::ddl::DdlAction;
 use peer_replication::diagnostic::{Action, Diagnostic};
@@ -17,7 +17,7 @@ use peer_replication::resync::definition::without_skipped_columns;
 use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ScopeChange};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableSchema, TableState, TargetRole};
+use peer_schema::table::{RowProvenance, TableSchema, TableState, TargetRole};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -198,6 +198,10 @@ fn with_contracts(
         let mut history = known.contract().history().clone();
         history.has_truncated_rows |= change.restart.is_some() && settings.existing_rows().has_truncated_rows;
         table.set_contract(role, history);
+        // The rows of a former archive are deleted only on request.
+        if surplus_reaction(known) == Reaction::Skip && surplus_reaction(table) == Reaction::Apply {
+            table.amend_contract(|history| history.provenance = RowProvenance::Unconfirmed);
+        }
     }
     Ok(change)
 }

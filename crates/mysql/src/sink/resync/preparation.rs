@@ -116,6 +116,7 @@ pub(crate) async fn prepare(
     let may_replace = tenancy.decide(TableEvent::RewriteKey) == Reaction::Stage
         && surplus_reaction(table) == Reaction::Apply
         && foreign.columns.is_empty()
+        && foreign.constraints.is_empty()
         && protected.is_empty();
     if may_replace && (is_rewritten || other_key.is_some() || !has_same_order(&on_target, &expected.after)) {
         return Ok(stage(known, table, server));

@@ -309,7 +309,7 @@ pub(crate) fn unconfirmed_rows_error(table: &TableName) -> Error {
     let diagnostic = Diagnostic::new(
         ErrorCode::Unsuitable,
         format!("table {table} on the target"),
-        "rows that the source lacks, and that the job may not have written",
+        "rows that the source lacks, and that the job has archived or may not have written",
         "only the job's rows, because the table must be resynchronized",
         Action::from(Remedy::ResyncTable).note("Only merge = true in the table's rule keeps these rows."),
     );
