@@ -130,7 +130,10 @@ fn p15_resync_obeys_on_ddl() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p9_resync_of_one_table_finds_a_column_that_was_added_without_logging() {
-    let cluster = cluster_with("unlogged", &[TABLE], "");
+    // Another test's statement in the backlog could seem to explain the column.
+    let mut cluster = TestCluster::builder("unlogged").private_source(&[]).one_peer().build();
+    cluster.on_source(&[TABLE]);
+    set_rule(&mut cluster, "");
     cluster.start_job();
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t ADD c INT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', 1, 7)", "ALTER TABLE {}.t ADD KEY (v)"]);
@@ -216,8 +219,12 @@ fn p15_column_that_is_added_again_keeps_the_values_of_foreign_rows() {
     cluster.start_job();
     cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z', 9)"]);
     cluster.on_source(&["ALTER TABLE {}.t DROP v", "ALTER TABLE {}.t ADD v INT"]);
-    cluster.await_failure("PEER1315");
-    cluster.await_rows(servers().target, "9z");
+    assert!(cluster.await_failure("PEER1315").to_string().contains("CHANGE `v` `v_old`"));
+    cluster.on_target(&["ALTER TABLE {}.t CHANGE v v_old CHAR(1)"]);
+    cluster.job_command("restart");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1, 5)"]);
+    assert_rows(&cluster, "15");
+    assert_eq!(cluster.target_number("SELECT id FROM {}.t WHERE v_old = 'z'"), 9);
 }
 
 #[test]
@@ -277,4 +284,61 @@ fn p15_staging_asks_before_it_discards_a_constraint_of_the_target() {
     cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT own CHECK (n > 0)"]);
     alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
     assert!(cluster.await_failure("PEER1318").to_string().contains("constraint `own`"));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_online_change_keeps_the_index_and_the_column_of_the_target() {
+    let cluster = cluster_with("ownparts", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.start_job();
+    cluster.on_target(&[
+        "ALTER TABLE {}.t ADD UNIQUE own (v, n), ADD note TEXT",
+        "UPDATE {}.t SET note = 'kept'",
+    ]);
+    alter_online(&cluster, "t", "CHANGE n m INT");
+    assert_rows(&cluster, "1a");
+    assert_eq!(
+        cluster
+            .target_number("SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND index_name = 'own'"),
+        2
+    );
+    alter_online(&cluster, "t", "ADD note VARCHAR(9)");
+    cluster.await_status("the job stops", |status| status["failure"].is_object());
+    assert_eq!(cluster.target_number("SELECT COUNT(note) FROM {}.t"), 1);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_staging_does_not_break_a_foreign_key_from_outside_the_job() {
+    let cluster = cluster_with("inbound", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.start_job();
+    cluster.on_target(&["CREATE TABLE {}.notes (t INT, CONSTRAINT own FOREIGN KEY (t) REFERENCES {}.t (id))"]);
+    alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
+    assert!(
+        cluster
+            .await_failure("PEER1315")
+            .to_string()
+            .contains("DROP FOREIGN KEY `own`")
+    );
+    cluster.on_target(&["INSERT INTO {}.notes VALUES (1)", "ALTER TABLE {}.notes DROP FOREIGN KEY own"]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_archive_continues_when_the_source_reuses_a_partition() {
+    let table = format!("{TABLE} PARTITION BY LIST (id) (PARTITION p VALUES IN (1, 2), PARTITION q VALUES IN (3))");
+    let cluster = cluster_with(
+        "reused",
+        &[&table, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+        "on_delete = \"skip\"",
+    );
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.t DROP PARTITION p",
+        "ALTER TABLE {}.t ADD PARTITION (PARTITION p VALUES IN (2))",
+        "INSERT INTO {}.t VALUES (2, 'b', 2)",
+    ]);
+    assert_rows(&cluster, "1a,2b");
 }

@@ -136,6 +136,15 @@ pub(crate) async fn examine(
     if let Err(fault) = policy.check(table) {
         return Ok(Some(Withheld::new(fault, SendableRows::None)));
     }
+    if is_queried && policy.may_be_alias(table) && is_alias(session, name).await? {
+        let fault = untrusted_definition(name, "the name of a view or of another table");
+        let sendable = if policy.is_partial(name) {
+            SendableRows::None
+        } else {
+            SendableRows::Events
+        };
+        return Ok(Some(Withheld::new(fault, sendable)));
+    }
     if policy.is_partial(name) {
         let actual = match inspect::definition(session, name).await {
             Err(Error::Unsuitable(_)) => None,
@@ -146,10 +155,6 @@ pub(crate) async fn examine(
             let fault = untrusted_definition(name, "other columns than the source has");
             return Ok(Some(Withheld::new(fault, sendable)));
         }
-    }
-    if is_queried && policy.may_be_alias(table) && is_alias(session, name).await? {
-        let fault = untrusted_definition(name, "the name of a view or of another table");
-        return Ok(Some(Withheld::new(fault, SendableRows::Events)));
     }
     Ok(None)
 }

@@ -278,7 +278,7 @@ impl<'a> Reconciliation<'a> {
         // The rows of a writer that omits the column have its default, which therefore must not change.
         let is_omitted =
             others.len() < self.shards.len() || self.tenancy.occupancy == Occupancy::ForeignRows && column.default.is_none();
-        if is_omitted && !is_converted && own.data_type.is_blob() == column.data_type.is_blob() {
+        if is_omitted && !is_converted && column.generated.is_none() && own.data_type.is_blob() == column.data_type.is_blob() {
             column.default.clone_from(&own.default);
             column.has_on_update = own.has_on_update;
         } else if is_omitted {

@@ -151,8 +151,8 @@ pub fn has_key_of(current: &TableDefinition, wanted: &TableDefinition) -> bool {
 pub struct ForeignParts {
     pub columns: Vec<String>,
     pub indexes: Vec<String>,
-    /// Foreign keys and checks.
-    pub constraints: Vec<String>,
+    /// Describes the first of all these parts that a staging table with the last given definition would lack.
+    pub lost_by_staging: Option<String>,
 }
 
 impl ForeignParts {
@@ -162,7 +162,20 @@ impl ForeignParts {
         let is_foreign = |name: &String| {
             !has_name(&contract.history().retired_columns, name) && given.iter().all(|given| given.column(name).is_none())
         };
-        let indexes = current.indexes.iter().map(|index| index.name.clone());
+        let columns: Vec<String> = current
+            .columns
+            .iter()
+            .map(|column| column.name.clone())
+            .filter(is_foreign)
+            .collect();
+        let indexes = || {
+            current
+                .indexes
+                .iter()
+                .filter(|index| given.iter().all(|given| given.index(&index.name).is_none()))
+        };
+        let survives = |name: &str| given.last().is_some_and(|wanted| wanted.column(name).is_some());
+        let is_partitioned = current.partitioning.is_some() && given.iter().all(|given| given.partitioning.is_none());
         // An online schema change may have changed the name and the parent of one of the job's keys.
         let given_keys = || given.iter().flat_map(|given| &given.foreign_keys);
         let keys = current
@@ -173,20 +186,17 @@ impl ForeignParts {
             .checks
             .iter()
             .filter(|check| given.iter().all(|given| matching_check(check, &given.checks).is_none()));
+        let mut constraints = keys.map(|key| &key.name).chain(checks.map(|check| &check.name));
+        let unfit_index = indexes().find(|index| !index.columns().all(survives));
         Self {
-            constraints: keys
-                .map(|key| key.name.clone())
-                .chain(checks.map(|check| check.name.clone()))
-                .collect(),
-            columns: current
-                .columns
-                .iter()
-                .map(|column| column.name.clone())
-                .filter(is_foreign)
-                .collect(),
-            indexes: indexes
-                .filter(|name| given.iter().all(|given| given.index(name).is_none()))
-                .collect(),
+            lost_by_staging: columns
+                .first()
+                .map(|name| format!("column `{name}`"))
+                .or(constraints.next().map(|name| format!("constraint `{name}`")))
+                .or(unfit_index.map(|index| format!("index `{}`", index.name)))
+                .or(is_partitioned.then(|| "the partitioning".into())),
+            indexes: indexes().map(|index| index.name.clone()).collect(),
+            columns,
         }
     }
 }
@@ -251,9 +261,8 @@ mod tests {
     fn renamed_foreign_key_is_not_foreign() {
         let key = |name: &str, column: &str| format!("CONSTRAINT {name} FOREIGN KEY ({column}) REFERENCES p (id)");
         let own = table(&format!("v int, {}", key("f", "v")), "");
-        let current = table(&format!("v int, w int, {}, {}", key("_f", "v"), key("g", "w")), "");
+        let current = table(&format!("v int, {}, {}", key("_f", "v"), key("g", "id")), "");
         let foreign = ForeignParts::new(&own, &current.definition, &[&own.definition]);
-        assert_eq!(foreign.columns, ["w"]);
-        assert_eq!(foreign.constraints, ["g"]);
+        assert_eq!(foreign.lost_by_staging.unwrap(), "constraint `g`");
     }
 }

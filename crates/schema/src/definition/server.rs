@@ -92,7 +92,7 @@ impl ServerVersion {
     }
 
     /// Whether the server has `RENAME COLUMN` and invisible indexes.
-    pub(crate) fn is_after_mysql_5_7(self) -> bool {
+    pub fn is_after_mysql_5_7(self) -> bool {
         self.is_mariadb() || self.number >= 80_000
     }
 

@@ -174,7 +174,7 @@ pub(super) async fn plan(
         }
         doubt = Some("an operator or another shard has given the table its new key".into());
     }
-    let mut foreign = ForeignParts::new(before, &planned.current, &[&planned.before, &planned.after]);
+    let mut foreign = planned.foreign_parts(before, earlier.attempt);
     if before.state.is_staged {
         foreign = ForeignParts::default();
     } else {
@@ -337,12 +337,10 @@ fn discarded_by_staging(at: &DdlContext, table: &TableSchema, foreign: &ForeignP
     let computed = unportable_columns(&table.definition, at.server)
         .into_iter()
         .find(|column| !table.is_plain(column) && !has_name(&table.omitted_columns(), column));
-    (foreign.columns.first())
-        .map(|column| format!("column `{column}`, which only the target has"))
-        .or(foreign
-            .constraints
-            .first()
-            .map(|name| format!("constraint `{name}`, which only the target has")))
+    foreign
+        .lost_by_staging
+        .as_ref()
+        .map(|part| format!("{part}, which only the target has"))
         .or(computed.map(|column| format!("the target's own expression for column `{column}`")))
         .or(discarded_by_resync(at, table).map(str::to_owned))
         .or_else(|| (surplus_reaction(table) == Reaction::Stop).then(|| "any rows that the job has not written".into()))
@@ -486,10 +484,15 @@ impl TargetChange {
         let source = &at.ddl.session;
         // The source's mode may truncate values, which must not happen to rows that only the target has.
         let is_replayed = matches!(step, DdlStep::Execute { .. }) && source.server.is_like(at.server) && tenancy.is_replica();
+        let current = inspect::definition(session, &name).await?.unwrap_or_default();
+        // A renamed column may be dropped and added only if nothing but the source's data depends on it.
+        let is_restorable = || {
+            tenancy.is_replica()
+                && surplus_reaction(before) != Reaction::Stop
+                && ForeignParts::new(before, &current, &[&at.target_definition(before)]) == ForeignParts::default()
+        };
         let ghost = match step {
-            DdlStep::Swap { ghost, .. } if !tenancy.is_replica() || surplus_reaction(before) == Reaction::Stop => {
-                at.outcome.catalog().ghost(ghost)
-            }
+            DdlStep::Swap { ghost, .. } if !is_restorable() => at.outcome.catalog().ghost(ghost),
             _ => None,
         };
         let intent = ghost.map_or_else(|| at.ddl.intent.clone(), |ghost| online_change::logged_intent(ghost, before));
@@ -497,7 +500,7 @@ impl TargetChange {
         let mut old = before.clone();
         old.definition_mut().server = after.definition.server;
         Ok(Self {
-            current: inspect::definition(session, &name).await?.unwrap_or_default(),
+            current,
             name,
             before: at.target_definition(&old),
             after: at.target_definition(after),
@@ -513,6 +516,15 @@ impl TargetChange {
                 ..source.clone()
             },
         })
+    }
+
+    /// A column that the statement adds is not the job's until the job has added it.
+    fn foreign_parts(&self, table: &TableSchema, attempt: &Attempt) -> ForeignParts {
+        let mut given = self.after.clone();
+        if !attempt.is_begun() || *attempt == self.attempt() {
+            given.columns.retain(|column| self.before.column(&column.name).is_some());
+        }
+        ForeignParts::new(table, &self.current, &[&self.before, &given])
     }
 
     /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
@@ -668,6 +680,16 @@ impl TargetChange {
             Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
                 self.before.prefix_checks(&self.name.table);
                 self.after.prefix_checks(&self.name.table);
+                self.run_statement(session).await
+            }
+            Err(error)
+                if error.disposition() == Disposition::Fatal
+                    && !error.is_missing_privilege()
+                    && self.is_reconciled
+                    && self.after.partitioning != self.before.partitioning =>
+            {
+                warn!(table = %self.name, %error, "the target keeps its partitions, which hold rows that the source lacks");
+                self.after.partitioning.clone_from(&self.before.partitioning);
                 self.run_statement(session).await
             }
             Err(error) if error.disposition() == Disposition::Fatal => {

@@ -3,12 +3,12 @@
 //! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Action, Disposition};
 use peer_schema::definition::{CheckConstraint, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::{retired_name, staging_name};
-use peer_schema::table::{TableSchema, reshape};
+use peer_schema::table::{Column, ColumnKind, TableSchema, reshape};
 use tracing::warn;
 
 use crate::error::Error;
@@ -69,6 +69,7 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
         contracts::require_replaceable(session, table).await?;
+        require_compatible_children(session, table).await?;
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))
         } else {
@@ -78,6 +79,47 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
         ddl_session::statement(session, &sql, &[live]).await?;
     }
     discard(session, meta, live, &retired).await
+}
+
+/// Fails if a foreign key to the live table does not fit the new definition. MySQL 8.0 would refuse to move it, and it would then
+/// reject every insert into its table.
+async fn require_compatible_children(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    let server = session.flavor().server();
+    if server.is_mariadb() || !server.is_after_mysql_5_7() {
+        return Ok(());
+    }
+    let live = table.target_name();
+    let sql = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME, COLUMN_NAME, REFERENCED_COLUMN_NAME \
+         FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
+        quote::text(&live.schema),
+        quote::text(&live.table)
+    );
+    let parent = inspect::definition(session, &staging_name(live)).await?.unwrap_or_default();
+    for (schema, name, key, column, referenced) in session.rows::<(String, String, String, String, String)>(sql).await? {
+        let name = TableName::new(schema, name);
+        let child = inspect::definition(session, &name).await?.unwrap_or_default();
+        let columns = child
+            .column(&column)
+            .map(Column::from)
+            .zip(parent.column(&referenced).map(Column::from));
+        let is_compatible = columns.is_some_and(|(own, new)| {
+            own.collation == new.collation && (own.kind == new.kind || !matches!(own.kind, ColumnKind::Int { .. }))
+        });
+        if !is_compatible {
+            return Err(Error::unsuitable(
+                format!("table {name} on the target"),
+                format!("foreign key `{key}`, which does not fit the new definition of {live}"),
+                "foreign keys that can refer to the new copy of that table",
+                Action::sql(format!(
+                    "ALTER TABLE {} DROP FOREIGN KEY {}",
+                    quote::table(&name),
+                    quote::identifier(&key)
+                )),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Drops the staging table of a table that leaves the job.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use peer_replication::contract::{Reaction, surplus_reaction};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::diagnostic::{Action, Disposition};
@@ -363,13 +364,16 @@ impl Steps<'_> {
         for child in &children {
             let before = child.on_target();
             let after = self.at.known(&child.name)?.on_target().into_owned();
-            if !table_exists(self.session, &before.name).await? {
+            let Some(current) = inspect::definition(self.session, &before.name).await? else {
                 continue;
-            }
+            };
             let wanted = &after.definition.foreign_keys;
             for old in before.definition.foreign_keys.iter().filter(|key| !wanted.contains(key)) {
                 let new = wanted.iter().find(|new| new.name == old.name);
-                self.replace_foreign_key(&before.name, &old.name, new).await?;
+                // An online schema change of the child renames its keys only on the source.
+                let equivalent = current.foreign_keys.iter().filter(|own| own.is_equivalent(old));
+                let own = equivalent.find_or_first(|own| own.name == old.name).unwrap_or(old);
+                self.replace_foreign_key(&before.name, &own.name, new).await?;
             }
         }
         Ok(())

@@ -115,8 +115,7 @@ pub(crate) async fn prepare(
     table.state.replaced_rows = known.unwrap_or(table).contract().widest_boundary();
     let may_replace = tenancy.decide(TableEvent::RewriteKey) == Reaction::Stage
         && surplus_reaction(table) == Reaction::Apply
-        && foreign.columns.is_empty()
-        && foreign.constraints.is_empty()
+        && foreign.lost_by_staging.is_none()
         && protected.is_empty();
     if may_replace && (is_rewritten || other_key.is_some() || !has_same_order(&on_target, &expected.after)) {
         return Ok(stage(known, table, server));

@@ -291,6 +291,21 @@ pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefiniti
     let name = table.target_name();
     let [found, wanted] =
         [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
+    let fix = if conflict.shard.is_none() && table.contract().history().retired_columns.contains(&conflict.current.name) {
+        let mut kept = conflict.current.clone();
+        while current.column(&kept.name).is_some() {
+            kept.name.push_str("_old");
+        }
+        Action::sql(format!(
+            "ALTER TABLE {} CHANGE {} {}",
+            quote::table(name),
+            quote::identifier(&conflict.current.name),
+            kept.sql(&current.collation, current.server.family)
+        ))
+    } else {
+        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
+            .note("This converts the values of all rows. Make the same change on any other shard.")
+    };
     let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
     Error::unsuitable(
         format!("table {name} on the target"),
@@ -299,8 +314,7 @@ pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefiniti
             table.name
         )),
         "a column that can store the values of all writers",
-        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
-            .note("This converts the values of all rows. Make the same change on any other shard."),
+        fix,
     )
 }
 
