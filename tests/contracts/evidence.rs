@@ -130,10 +130,7 @@ fn p15_resync_obeys_on_ddl() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p9_resync_of_one_table_finds_a_column_that_was_added_without_logging() {
-    // Another test's statement in the backlog could seem to explain the column.
-    let mut cluster = TestCluster::builder("unlogged").private_source(&[]).one_peer().build();
-    cluster.on_source(&[TABLE]);
-    set_rule(&mut cluster, "");
+    let cluster = cluster_with("unlogged", &[TABLE], "");
     cluster.start_job();
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t ADD c INT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', 1, 7)", "ALTER TABLE {}.t ADD KEY (v)"]);
@@ -302,7 +299,7 @@ fn p15_online_change_keeps_the_index_and_the_column_of_the_target() {
             .target_number("SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND index_name = 'own'"),
         2
     );
-    alter_online(&cluster, "t", "ADD note VARCHAR(9)");
+    alter_online(&cluster, "t", "ADD note VARCHAR(9) INVISIBLE");
     cluster.await_status("the job stops", |status| status["failure"].is_object());
     assert_eq!(cluster.target_number("SELECT COUNT(note) FROM {}.t"), 1);
 }
@@ -341,4 +338,38 @@ fn p14_archive_continues_when_the_source_reuses_a_partition() {
         "INSERT INTO {}.t VALUES (2, 'b', 2)",
     ]);
     assert_rows(&cluster, "1a,2b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_dropped_column_does_not_tighten_a_unique_key_of_the_target() {
+    let cluster = cluster_with("tightened", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD UNIQUE own (v, n)"]);
+    cluster.on_source(&["ALTER TABLE {}.t DROP n", "INSERT INTO {}.t VALUES (2, 'a')"]);
+    assert!(cluster.await_failure("PEER1315").to_string().contains("DROP INDEX `own`"));
+    cluster.on_target(&["ALTER TABLE {}.t DROP INDEX own"]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a,2a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_resync_follows_a_missed_conversion_of_a_parent_and_its_child() {
+    let setup = [
+        "USE {}",
+        "CREATE TABLE p (v CHAR(1) PRIMARY KEY) CHARSET latin1",
+        "CREATE TABLE t (id INT PRIMARY KEY, v CHAR(1), CONSTRAINT f FOREIGN KEY (v) REFERENCES p (v)) CHARSET latin1",
+        "INSERT INTO p VALUES ('a')",
+        "INSERT INTO t VALUES (1, 'a')",
+    ];
+    let cluster = cluster_with("recoded", &setup, "");
+    cluster.start_job();
+    cluster.on_source(&[
+        "SET sql_log_bin = 0, foreign_key_checks = 0",
+        "ALTER TABLE {}.p CONVERT TO CHARSET utf8mb4",
+        "ALTER TABLE {}.t CONVERT TO CHARSET utf8mb4",
+    ]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes", "--wait"]);
+    cluster.job_command("verify");
 }

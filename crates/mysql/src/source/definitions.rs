@@ -133,7 +133,7 @@ impl DefinitionReader {
             // Every transaction in the set is visible by now, including those that created or dropped a table.
             let is_same_choice = choice(session, spec, which).await? == chosen;
             let end = positions::binlog_end(session).await?;
-            let statements = logged_ddl::between(session, checked_until, &end).await?;
+            let statements = logged_ddl::between(session, checked_until, &end, &TransactionSet::default()).await?;
             *checked_until = end;
             let is_quiet = is_same_choice && statements.as_ref().is_some_and(Vec::is_empty);
             match statements {

@@ -186,7 +186,11 @@ impl ScopeLookup {
             if self.keeps_mapping(&name, present) {
                 continue;
             }
-            let (table, since) = match (self.logged_definition(&name, present, position, backlog).await?, present) {
+            let (table, since) = match (
+                self.logged_definition(&name, present, position, processed.gtids(), backlog)
+                    .await?,
+                present,
+            ) {
                 (Some(logged), _) => (logged, TransactionSet::default()),
                 (None, Some(present)) => {
                     if backlog > 0 {
@@ -272,6 +276,7 @@ impl ScopeLookup {
         name: &TableName,
         present: Option<&TableSchema>,
         position: &BinlogPosition,
+        processed: &TransactionSet,
         backlog: u64,
     ) -> Result<Option<TableSchema>, Error> {
         let known = self.known.iter().find(|table| table.name == *name);
@@ -291,7 +296,7 @@ impl ScopeLookup {
         let session = &mut self.session;
         let reading = self.statements.get_or_try_init(|| async move {
             let end = positions::binlog_end(session).await?;
-            logged_ddl::between(session, position, &end).await
+            logged_ddl::between(session, position, &end, processed).await
         });
         let is_explained = reading.await?.as_ref().zip(present).is_none_or(|(statements, present)| {
             let relevant: Vec<_> = statements.iter().filter(|statement| statement.may_change(&names)).collect();

@@ -4,7 +4,7 @@
 
 use peer_schema::definition::compare::{Likeness, column_likeness, have_same_partitions, index_likeness, matching_check};
 use peer_schema::definition::{
-    ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableDefinition,
+    ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableChange, TableDefinition,
 };
 use peer_schema::sql::name::{has_name, is_same_name};
 use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns};
@@ -55,6 +55,16 @@ pub struct ExpectedTable {
     pub stale_columns: Vec<String>,
     /// The columns that only the target had, and that the source now has too.
     pub claimed_columns: Vec<String>,
+}
+
+impl ExpectedTable {
+    pub fn change(&self) -> TableChange<'_> {
+        TableChange {
+            before: &self.before,
+            after: &self.after,
+            intent: &self.intent,
+        }
+    }
 }
 
 /// A column that cannot store the source's values unless the values of other rows are converted.

@@ -1,7 +1,7 @@
 //! The rows, columns and indexes of a target table that a job owns.
 
-use peer_schema::definition::compare::matching_check;
-use peer_schema::definition::{ChangeIntent, Index, TableDefinition};
+use peer_schema::definition::compare::{Likeness, have_same_partitions, index_likeness, matching_check};
+use peer_schema::definition::{ChangeIntent, Index, TableChange, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::can_store;
@@ -151,7 +151,7 @@ pub fn has_key_of(current: &TableDefinition, wanted: &TableDefinition) -> bool {
 pub struct ForeignParts {
     pub columns: Vec<String>,
     pub indexes: Vec<String>,
-    /// Describes the first of all these parts that a staging table with the last given definition would lack.
+    /// Describes one such part of any kind. None of them is certain to fit a staging table.
     pub lost_by_staging: Option<String>,
 }
 
@@ -168,14 +168,20 @@ impl ForeignParts {
             .map(|column| column.name.clone())
             .filter(is_foreign)
             .collect();
-        let indexes = || {
+        let indexes = {
             current
                 .indexes
                 .iter()
                 .filter(|index| given.iter().all(|given| given.index(&index.name).is_none()))
         };
-        let survives = |name: &str| given.last().is_some_and(|wanted| wanted.column(name).is_some());
-        let is_partitioned = current.partitioning.is_some() && given.iter().all(|given| given.partitioning.is_none());
+        let is_given = |index: &&Index| {
+            given[0].index(&index.name).is_some()
+                || given
+                    .iter()
+                    .flat_map(|given| &given.indexes)
+                    .any(|own| index_likeness(own, index) != Likeness::Different)
+        };
+        let is_partitioned = current.partitioning.is_some() && !given.iter().any(|given| have_same_partitions(given, current));
         // An online schema change may have changed the name and the parent of one of the job's keys.
         let given_keys = || given.iter().flat_map(|given| &given.foreign_keys);
         let keys = current
@@ -187,17 +193,27 @@ impl ForeignParts {
             .iter()
             .filter(|check| given.iter().all(|given| matching_check(check, &given.checks).is_none()));
         let mut constraints = keys.map(|key| &key.name).chain(checks.map(|check| &check.name));
-        let unfit_index = indexes().find(|index| !index.columns().all(survives));
+        let index = current.indexes.iter().find(|index| !is_given(index));
         Self {
             lost_by_staging: columns
                 .first()
                 .map(|name| format!("column `{name}`"))
                 .or(constraints.next().map(|name| format!("constraint `{name}`")))
-                .or(unfit_index.map(|index| format!("index `{}`", index.name)))
+                .or(index.map(|index| format!("index `{}`", index.name)))
                 .or(is_partitioned.then(|| "the partitioning".into())),
-            indexes: indexes().map(|index| index.name.clone()).collect(),
+            indexes: indexes.map(|index| index.name.clone()).collect(),
             columns,
         }
+    }
+
+    /// Returns a unique key of the target from which `change` would remove a column. The rest of that key could reject the source's rows.
+    pub fn broken_unique_key<'a>(&self, current: &'a TableDefinition, change: TableChange<'_>) -> Option<&'a Index> {
+        let is_removed = |name: &str| {
+            has_name(&change.intent.dropped_columns, name)
+                || change.before.column(name).is_some() && change.after.column(change.intent.new_column_name(name)).is_none()
+        };
+        let mut own = current.indexes.iter().filter(|index| self.indexes.contains(&index.name));
+        own.find(|index| index.is_unique() && index.columns().any(is_removed))
     }
 }
 

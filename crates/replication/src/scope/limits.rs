@@ -8,8 +8,7 @@ use peer_schema::definition::PRIMARY;
 use peer_schema::definition::compare::{Likeness, column_likeness};
 use peer_schema::filter::parse::parse;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
-use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{Column, Mask, TableSchema, is_computable};
+use peer_schema::table::{Column, Mask, TableSchema, add_inputs, is_computable};
 use serde::{Deserialize, Serialize};
 
 use crate::scope::job_scope::JobScope;
@@ -175,8 +174,7 @@ impl TableLimit {
         if !self.is_partial() {
             return None;
         }
-        let defined = table.definition.columns.iter().map(|column| &column.name);
-        if defined.ne(table.columns.iter().map(|column| &column.name)) {
+        if Column::all(&table.definition) != table.columns {
             return Some("two different lists of columns".to_owned());
         }
         if table.map.as_ref().and_then(|map| map.filter.as_ref()) != self.filter.as_ref() {
@@ -213,30 +211,16 @@ impl TableLimit {
         derived.find(|name| self.mask_of(name).is_none() && is_revealed(name))
     }
 
-    /// Whether the source task may compute a column of `stored` from a hidden column in another way than the server does.
-    pub(super) fn invents_expression(&self, stored: &TableSchema, actual: Option<&TableSchema>) -> bool {
-        let is_authentic = |name: &str| {
-            let columns = stored
-                .definition
-                .column(name)
-                .zip(actual.and_then(|actual| actual.definition.column(name)));
-            columns.is_some_and(|(own, other)| column_likeness(own, other) == Likeness::Same)
-        };
-        let hidden = stored.columns.iter().filter(|column| self.hides(&column.name));
-        (0..stored.columns.len()).any(|at| is_computable(stored, at))
-            && !hidden
-                .flat_map(|input| stored.definition.derived_columns(&input.name))
-                .all(is_authentic)
-    }
-
     /// Whether `stored` may give the filter or the masks another effect than they have now, in a way that column names do not show.
     pub(super) fn may_misstate_columns(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
-        let compares_alike = |name: &String| {
+        let is_recoded = |name: &String| {
             column_of(stored, name)
                 .zip(column_of(actual, name))
-                .is_some_and(|(own, now)| can_store(&now.kind, &own.kind) && now.collation == own.collation)
+                .is_some_and(|(own, now)| own.charset != now.charset)
         };
-        !self.filter_columns().iter().all(compares_alike) || self.derived_column(stored, actual).is_some()
+        self.mask.keys().any(is_recoded)
+            || !self.filter_columns().iter().all(|name| has_same_type(stored, actual, name))
+            || self.derived_column(stored, actual).is_some()
     }
 
     /// Whether the limit holds for a query that is built from `stored`, and runs on a table that is defined as `actual`.
@@ -323,6 +307,25 @@ fn may_overlap(one: &NamePattern, other: &NamePattern) -> bool {
         }
         (NamePattern::Regex(_), NamePattern::Regex(_)) => true,
     }
+}
+
+/// Whether the source task would compute a column of `stored` from any definition other than the server's.
+pub(super) fn invents_expression(stored: &TableSchema, actual: Option<&TableSchema>) -> bool {
+    let mut inputs = BTreeSet::new();
+    for at in (0..stored.columns.len()).filter(|at| is_computable(stored, *at)) {
+        add_inputs(stored, at, &mut inputs);
+    }
+    let is_authentic = |at: usize, actual: &TableSchema| {
+        let own = &stored.definition.columns[at];
+        column_of(actual, &own.name) == Some(&stored.columns[at])
+            && actual
+                .definition
+                .column(&own.name)
+                .is_some_and(|other| column_likeness(own, other) == Likeness::Same)
+    };
+    !inputs
+        .into_iter()
+        .all(|at| actual.is_some_and(|actual| is_authentic(at, actual)))
 }
 
 #[cfg(test)]

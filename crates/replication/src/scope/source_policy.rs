@@ -7,7 +7,7 @@ use peer_schema::table::TableSchema;
 
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic, Remedy};
-use crate::scope::limits::{TableLimit, TableLimits};
+use crate::scope::limits::{TableLimit, TableLimits, invents_expression};
 
 /// The limits of the secret with which a job logs in to its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl SourcePolicy {
             return SendableRows::None;
         }
         let judge = |limit: &TableLimit| match actual {
-            _ if limit.invents_expression(stored, actual) => SendableRows::None,
+            _ if invents_expression(stored, actual) => SendableRows::None,
             Some(actual) if !limit.holds_for_events(stored, actual) => SendableRows::EarlierEvents,
             Some(actual) if limit.holds_for_queries(stored, actual) => SendableRows::All,
             _ => SendableRows::Events,
@@ -182,6 +182,7 @@ mod tests {
             (MASK, "columns = ['id', 'n']", true),
             ("", "where = 'id > 1'", true),
             (MASK, "", false),
+            (MASK, "mask = { e = { keep_last = 1 } }", false),
             (
                 "mask = { e = { hash = { secret = 'a' } } }",
                 "mask = { e = { hash = { secret = 'b' } } }",
@@ -224,7 +225,8 @@ mod tests {
         let actual = table("g enum('eu','us'), added int", "");
         let sendable = |stored| policy.sendable_rows(&table(stored, rule), Some(&actual));
         assert_eq!(sendable("g enum('us','eu')"), SendableRows::None);
-        assert_eq!(sendable("g enum('eu')"), SendableRows::Events);
+        assert_eq!(sendable("g enum('eu')"), SendableRows::None);
+        assert_eq!(sendable("g enum('eu','us')"), SendableRows::All);
     }
 
     #[test]

@@ -116,14 +116,10 @@ impl Mask {
         matches!(self, Self::Null | Self::Value(_))
     }
 
-    /// A constant hides the most, then a hash, and then `keep_last` with the fewest characters. Hashes with different keys are incomparable.
+    /// Whether the result is known to reveal nothing that `other` hides. A smaller `keep_last` does not qualify, because it shows parts of
+    /// values that are short enough for a greater one to hide entirely.
     pub fn hides_as_much_as(&self, other: &Self) -> bool {
-        let revealed = |mask: &Self| match mask {
-            Self::Null | Self::Value(_) => 0,
-            Self::Hash { .. } => 1,
-            Self::KeepLast(count) => 2 + u32::from(*count),
-        };
-        self == other || self.is_constant() || revealed(self) < revealed(other)
+        self == other || self.is_constant()
     }
 }
 
@@ -238,7 +234,7 @@ impl Transforms {
     }
 }
 
-/// Returns the masks of both. For a column in both, `preferred` applies, unless the other mask reveals less or nothing.
+/// Returns the masks of both. For a column in both, `preferred` applies, if it hides as much, and the other is no constant.
 pub fn combined_masks(mut preferred: BTreeMap<String, Mask>, others: BTreeMap<String, Mask>) -> BTreeMap<String, Mask> {
     for (name, mask) in others {
         match preferred.iter_mut().find(|(own, _)| is_same_name(own, &name)) {

@@ -188,6 +188,7 @@ pub(super) async fn plan(
             planned.reconcile(&mut after, tenancy, &others, earlier.attempt)?;
         }
     }
+    contracts::require_intact_keys(&planned.name, &planned.current, &foreign, planned.model())?;
     let assessment = Assessment {
         tenancy,
         doubt,

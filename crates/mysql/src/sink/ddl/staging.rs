@@ -4,7 +4,7 @@
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
 use peer_replication::diagnostic::{Action, Disposition};
-use peer_schema::definition::{CheckConstraint, TableDefinition};
+use peer_schema::definition::{CheckConstraint, ForeignKey, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::target_table::{retired_name, staging_name};
@@ -14,6 +14,7 @@ use tracing::warn;
 use crate::error::Error;
 use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
+use crate::sink::ddl::foreign_keys;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::{contracts, create, ddl_session};
 
@@ -69,7 +70,7 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
         contracts::require_replaceable(session, table).await?;
-        require_compatible_children(session, table).await?;
+        prepare_children(session, live).await?;
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))
         } else {
@@ -81,45 +82,63 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
     discard(session, meta, live, &retired).await
 }
 
-/// Fails if a foreign key to the live table does not fit the new definition. MySQL 8.0 would refuse to move it, and it would then
-/// reject every insert into its table.
-async fn require_compatible_children(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+/// Prepares the foreign keys that refer to the live table for the swap. MySQL 8.0 renames a table only if they fit its definition.
+async fn prepare_children(session: &mut Session, live: &TableName) -> Result<(), Error> {
     let server = session.flavor().server();
     if server.is_mariadb() || !server.is_after_mysql_5_7() {
         return Ok(());
     }
-    let live = table.target_name();
     let sql = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME, COLUMN_NAME, REFERENCED_COLUMN_NAME \
-         FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
+        "SELECT DISTINCT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS \
+         WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
         quote::text(&live.schema),
         quote::text(&live.table)
     );
-    let parent = inspect::definition(session, &staging_name(live)).await?.unwrap_or_default();
-    for (schema, name, key, column, referenced) in session.rows::<(String, String, String, String, String)>(sql).await? {
+    let old = inspect::definition(session, live).await?.unwrap_or_default();
+    let new = inspect::definition(session, &staging_name(live)).await?.unwrap_or_default();
+    for (schema, name) in session.rows::<(String, String)>(sql).await? {
         let name = TableName::new(schema, name);
         let child = inspect::definition(session, &name).await?.unwrap_or_default();
-        let columns = child
-            .column(&column)
-            .map(Column::from)
-            .zip(parent.column(&referenced).map(Column::from));
-        let is_compatible = columns.is_some_and(|(own, new)| {
-            own.collation == new.collation && (own.kind == new.kind || !matches!(own.kind, ColumnKind::Int { .. }))
-        });
-        if !is_compatible {
-            return Err(Error::unsuitable(
-                format!("table {name} on the target"),
-                format!("foreign key `{key}`, which does not fit the new definition of {live}"),
-                "foreign keys that can refer to the new copy of that table",
-                Action::sql(format!(
-                    "ALTER TABLE {} DROP FOREIGN KEY {}",
-                    quote::table(&name),
-                    quote::identifier(&key)
-                )),
-            ));
+        for key in child.foreign_keys.iter().filter(|key| key.parent == *live) {
+            if !can_refer(&child, key, &new) {
+                return Err(Error::unsuitable(
+                    format!("table {name} on the target"),
+                    format!("foreign key `{}`, which does not fit the new definition of {live}", key.name),
+                    "foreign keys that can refer to the new copy of that table",
+                    Action::sql(format!(
+                        "ALTER TABLE {} DROP FOREIGN KEY {}",
+                        quote::table(&name),
+                        quote::identifier(&key.name)
+                    )),
+                ));
+            }
+            if !can_refer(&child, key, &old) {
+                let moved = ForeignKey {
+                    parent: staging_name(live),
+                    ..key.clone()
+                };
+                foreign_keys::replace(session, &name, &key.name, Some(&moved)).await?;
+            }
         }
     }
     Ok(())
+}
+
+fn can_refer(child: &TableDefinition, key: &ForeignKey, parent: &TableDefinition) -> bool {
+    let is_compatible = |(own, referenced): (&String, &String)| {
+        let columns = child
+            .column(own)
+            .map(Column::from)
+            .zip(parent.column(referenced).map(Column::from));
+        columns.is_some_and(|(own, other)| {
+            own.collation == other.collation && (own.kind == other.kind || !matches!(own.kind, ColumnKind::Int { .. }))
+        })
+    };
+    key.columns.iter().zip(&key.parent_columns).all(is_compatible)
+        && parent
+            .indexes
+            .iter()
+            .any(|index| index.serves(key.parent_columns.iter().map(String::as_str)))
 }
 
 /// Drops the staging table of a table that leaves the job.

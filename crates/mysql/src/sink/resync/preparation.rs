@@ -12,7 +12,7 @@ use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order, protected_columns, restrict_to_policy};
 use peer_replication::stream::ExistingRowsAction;
-use peer_schema::definition::{ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
@@ -107,6 +107,7 @@ pub(crate) async fn prepare(
     let mut expected = reconciliation
         .expected()
         .map_err(|conflict| contracts::column_conflict_error(table, &current, &conflict))?;
+    contracts::require_intact_keys(&name, &current, &foreign, expected.change())?;
     if let Some(known) = known {
         require_unused_columns(session, known, &current, &expected.claimed_columns).await?;
     }
@@ -173,16 +174,11 @@ pub(crate) async fn admit_shard(session: &mut Session, table: &TableSchema, othe
 }
 
 async fn alter(session: &mut Session, on_target: &TableSchema, expected: &ExpectedTable, sql_mode: u64) -> Result<(), Error> {
-    let change = TableChange {
-        before: &expected.before,
-        after: &expected.after,
-        intent: &expected.intent,
-    };
     let settings = DdlSession {
         sql_mode,
         ..DdlSession::default()
     };
-    ddl_session::alter_before_resync(session, &on_target.name, change, &expected.before, &settings).await?;
+    ddl_session::alter_before_resync(session, &on_target.name, expected.change(), &expected.before, &settings).await?;
     create::require_suitable(session, on_target).await
 }
 

@@ -2,12 +2,14 @@
 //! (docs/algorithms/contracts.md).
 
 use itertools::Itertools;
-use peer_replication::contract::{ColumnConflict, Occupancy, OtherShard, Reaction, TableEvent, Tenancy, owned_rows};
+use peer_replication::contract::{
+    ColumnConflict, ForeignParts, Occupancy, OtherShard, Reaction, TableEvent, Tenancy, owned_rows,
+};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
 use peer_replication::job::JobSpec;
-use peer_schema::definition::{ServerVersion, TableDefinition};
+use peer_schema::definition::{ServerVersion, TableChange, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -340,4 +342,29 @@ pub(crate) fn taken_keys_error(table: &TableName) -> Error {
         Action::from(Remedy::ResyncTable).note("This overwrites those rows. To keep them, first change their keys."),
     );
     Error::refused(diagnostic.with_table(table))
+}
+
+/// Fails if `change` would remove a column from a unique key that only the target has. `current` is the real definition.
+pub(crate) fn require_intact_keys(
+    table: &TableName,
+    current: &TableDefinition,
+    foreign: &ForeignParts,
+    change: TableChange<'_>,
+) -> Result<(), Error> {
+    let Some(key) = foreign.broken_unique_key(current, change) else {
+        return Ok(());
+    };
+    Err(Error::unsuitable(
+        format!("table {table} on the target"),
+        format!(
+            "unique key `{}`, which only the target has, on a column that the source no longer has",
+            key.name
+        ),
+        "no such key, because dropping the column would change it",
+        Action::sql(format!(
+            "ALTER TABLE {} DROP INDEX {}",
+            quote::table(table),
+            quote::identifier(&key.name)
+        )),
+    ))
 }

@@ -9,7 +9,7 @@ use peer_schema::sql::name::TableName;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::event::Verb;
-use crate::source::binlog::listing::{EventListing, LoggedEvent, files, last_file_within};
+use crate::source::binlog::listing::{EventListing, files, last_file_within};
 use crate::source::binlog::positions::binlog_end;
 
 /// Maximum total size of the collected statements, so that a server cannot exhaust a peer's memory.
@@ -110,7 +110,8 @@ async fn last_changes_from(
     Ok(changes)
 }
 
-/// Returns the statements from `start` up to at least `end`. `None` means that any definition may have changed: the server cannot show
+/// Returns the statements from `start` up to at least `end`, except those in `processed`.
+/// `None` means that any definition may have changed: the server cannot show
 /// the statements, there are too many, or `start` is not a position of this server.
 ///
 /// # Errors
@@ -119,7 +120,10 @@ pub(crate) async fn between(
     session: &mut Session,
     start: &BinlogPosition,
     end: &BinlogPosition,
+    processed: &TransactionSet,
 ) -> Result<Option<Vec<LoggedDdl>>, Error> {
+    let form = session.flavor().form_of(processed);
+    let mut is_processed = false;
     let mut listing = EventListing::from(start.clone());
     let mut statements = Vec::new();
     let mut bytes = 0;
@@ -127,9 +131,15 @@ pub(crate) async fn between(
         let Some(events) = listing.next_page_towards(session, end).await? else {
             return Ok(None);
         };
-        for statement in events.iter().filter_map(LoggedEvent::statement).filter_map(LoggedDdl::read) {
-            bytes += statement.text.len();
-            statements.push(statement);
+        for event in events {
+            if event.begins_transaction() {
+                is_processed = event
+                    .transaction(listing.file(), form)
+                    .is_some_and(|id| processed.contains(&id));
+            } else if !is_processed && let Some(statement) = event.statement().and_then(LoggedDdl::read) {
+                bytes += statement.text.len();
+                statements.push(statement);
+            }
         }
         if bytes > STATEMENTS_BYTES_MAX {
             return Ok(None);
