@@ -373,3 +373,21 @@ fn p14_resync_follows_a_missed_conversion_of_a_parent_and_its_child() {
     cluster.cli(&["resync", &cluster.job.name, "--yes", "--wait"]);
     cluster.job_command("verify");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_unique_key_of_the_target_displaces_no_row_of_the_source() {
+    let mut cluster = cluster_with("displaced", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
+    cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD UNIQUE own (v)"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'a', 2)"]);
+    assert!(
+        cluster.await_state("paused")["failure"]
+            .to_string()
+            .contains("DROP INDEX `own`")
+    );
+    cluster.on_target(&["ALTER TABLE {}.t DROP INDEX own"]);
+    cluster.job_command("resume");
+    assert_rows(&cluster, "1a,2a");
+}

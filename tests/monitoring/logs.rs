@@ -117,6 +117,7 @@ fn errors_with_values() -> Vec<Error> {
     let value = || Redactable::sensitive(text());
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
+            foreign_index: None,
             is_other_row_kept: false,
             is_unique_violation: false,
             shards: None,

@@ -17,6 +17,7 @@ use peer_replication::ownership::{FenceRow, LostFence};
 use peer_replication::redactable;
 use peer_replication::scope::ORIGIN_FIX;
 use peer_schema::definition::Index;
+use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 use thiserror::Error;
@@ -215,6 +216,8 @@ pub struct MismatchedRow {
     pub is_unique_violation: bool,
     /// Whether that row is archived or foreign, so that a resynchronization would leave it.
     pub is_other_row_kept: bool,
+    /// The unique key that rejects the row, if only the target has it.
+    pub foreign_index: Option<String>,
     /// Names the shards that write to the table, if a duplicate may come from two of them.
     pub shards: Option<String>,
     /// What the source did: `insert`, `update` or `delete`.
@@ -243,6 +246,14 @@ impl MismatchedRow {
             _ => Remedy::ResyncTable.into(),
         };
         let Self { table, operation, .. } = self;
+        let fix = self.foreign_index.as_ref().map_or(fix, |index| {
+            Action::sql(format!(
+                "ALTER TABLE {} DROP INDEX {}",
+                quote::table(table),
+                quote::identifier(index)
+            ))
+            .note("The source does not have this unique key.")
+        });
         let sentence = redactable!("row {} of {table} {state} on the target", self.condition);
         let diagnostic = Diagnostic::stating(ErrorCode::RowConflict, format!("table {table}"), sentence, fix)
             .with_table(table)

@@ -15,6 +15,7 @@ use peer_replication::diagnostic::Disposition;
 use peer_replication::job::CopySpec;
 use peer_replication::stream::{BinlogPosition, is_at_or_after};
 use peer_schema::row::Key;
+use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -24,6 +25,7 @@ use crate::error::{Error, StartOver};
 use crate::source::binlog::positions::binlog_end;
 use crate::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
 use crate::source::chunks::scan::ScanRequest;
+use crate::source::clearance::{Clearance, Withheld};
 use crate::source::session::{self, check_server};
 use crate::stages::interleaver::Interleaver;
 
@@ -74,6 +76,8 @@ pub struct ChunkTasks {
     /// Failures that may have been caused by a schema change. A failure becomes an error if the stream reaches the failure's
     /// position without seeing a schema change.
     doubts: Vec<(BinlogPosition, Error)>,
+    /// These tables are never queried, because even the error or the duration of a forged query can reveal a value.
+    withheld: BTreeMap<TableName, Withheld>,
 }
 
 impl ChunkTasks {
@@ -88,12 +92,21 @@ impl ChunkTasks {
             idle: Vec::new(),
             running: JoinSet::new(),
             doubts: Vec::new(),
+            withheld: BTreeMap::new(),
         }
     }
 
     #[must_use]
     pub(crate) fn with_copy_spec(self, copy_spec: CopySpec) -> Self {
         Self { copy_spec, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn with_clearance(self, clearance: &Clearance) -> Self {
+        Self {
+            withheld: clearance.withheld().clone(),
+            ..self
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -134,6 +147,9 @@ impl ChunkTasks {
     }
 
     fn find_bound(&mut self, id: SchemaId, table: &CopyTable) {
+        if let Some(error) = self.withheld.get(&table.schema().name).map(Withheld::error) {
+            return self.spawn(id, std::future::ready(Err(error)));
+        }
         let schema = Some(table.schema().clone()).filter(|_| !table.is_read_whole());
         let low = table.cursor().cloned();
         let rows = table.chunk_rows(self.copy_spec.chunk_rows);

@@ -83,7 +83,7 @@ impl Projector {
         })
     }
 
-    /// Makes `project` fail at the first row that is not cleared. Until then, a change of scope may still replace its table.
+    /// Makes `project` fail at the first change that is not cleared. Until then, a change of scope may still replace its table.
     #[must_use]
     pub(crate) fn with_clearance(mut self, clearance: &Clearance, tables: &[TableSchema]) -> Self {
         for (at, table) in tables.iter().enumerate() {
@@ -97,7 +97,6 @@ impl Projector {
     fn require_clearance(&self, item: &Item) -> Result<(), Error> {
         let withheld = match item {
             _ if self.withheld.is_empty() => None,
-            Item::Chunk(chunk) => self.withheld.get(&chunk.table),
             Item::Txn(part) => {
                 let mut tables = part.changes.iter().filter_map(|change| self.withheld.get(&change.table()));
                 tables.find(|table| !table.allows_event_at(&part.position))

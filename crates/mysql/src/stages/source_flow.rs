@@ -16,7 +16,7 @@ use peer_flow::patterns::compile_patterns;
 use peer_flow::source::{CopySeries, MinimalTables, Outgoing, QUEUE_ITEMS, ReaderSeries, Source, SourceJob, SourceWatches};
 use peer_replication::check::{GuardContext, circular};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{Action, Disposition, ErrorCode};
+use peer_replication::diagnostic::{Action, ErrorCode};
 use peer_replication::ids::ClusterId;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -216,7 +216,7 @@ impl SourceStages<'_> {
                     if error.code() == ErrorCode::UntrustedDefinition && next_scope.is_some() && !unfinished.is_empty() {
                         return Err(blame_update(&error));
                     }
-                    return Err(without_withheld_values(error, &start, &clearance));
+                    return Err(error);
                 }
                 // The policy is fixed for a subscription, and this update may undo the pending one.
                 Ok(()) = updates.changed(), if next_scope.is_some() && !clearance.withheld().is_empty() => {
@@ -334,7 +334,9 @@ impl SourceStages<'_> {
             .with_former_targets((self.guard)().target_site)
             .with_acknowledged(start.acknowledged.clone())
             .with_position_hint(start.hint.clone());
-        let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).with_copy_spec(self.spec.source.snapshot);
+        let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone())
+            .with_copy_spec(self.spec.source.snapshot)
+            .with_clearance(clearance);
         let merging = interleave_stage::run(InterleaveArgs {
             interleaver,
             projector: Projector::new(endpoint.clone(), &start.tables)?.with_clearance(clearance, &start.tables),
@@ -404,14 +406,6 @@ fn blame_update(error: &FlowError) -> FlowError {
     let fix = Action::edit_job("undo the last change to the job's tables")
         .note("It interrupted a partly published transaction. Repeat it when the job has caught up.");
     error.diagnostic().with_fix(fix).into()
-}
-
-/// Replaces a server's refusal during a copy while a table is withheld, because a forged filter can make the server quote any value.
-fn without_withheld_values(error: FlowError, start: &Start, clearance: &Clearance) -> FlowError {
-    let is_refusal = error.disposition() == Disposition::Fatal && error.database_error().and_then(Error::server_code).is_some();
-    let is_copying = start.copy.iter().any(|row| !row.is_done);
-    let withheld = clearance.withheld().values().next().filter(|_| is_refusal && is_copying);
-    withheld.map_or(error, |table| table.error().into())
 }
 
 /// Whether the job could not continue from its position without an operator.

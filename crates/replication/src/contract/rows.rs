@@ -168,19 +168,20 @@ impl ForeignParts {
             .map(|column| column.name.clone())
             .filter(is_foreign)
             .collect();
-        let indexes = {
-            current
-                .indexes
-                .iter()
-                .filter(|index| given.iter().all(|given| given.index(&index.name).is_none()))
-        };
+        // A name is no evidence for a unique key, because the target may have given it to a key of its own.
         let is_given = |index: &&Index| {
-            given[0].index(&index.name).is_some()
-                || given
-                    .iter()
-                    .flat_map(|given| &given.indexes)
-                    .any(|own| index_likeness(own, index) != Likeness::Different)
+            let is_alike = |own: &Index| index_likeness(own, index) != Likeness::Different;
+            given[0]
+                .index(&index.name)
+                .is_some_and(|own| own.is_unique() || !index.is_unique())
+                || given.iter().flat_map(|given| &given.indexes).any(is_alike)
         };
+        let indexes: Vec<String> = current
+            .indexes
+            .iter()
+            .filter(|index| !is_given(index))
+            .map(|index| index.name.clone())
+            .collect();
         let is_partitioned = current.partitioning.is_some() && !given.iter().any(|given| have_same_partitions(given, current));
         // An online schema change may have changed the name and the parent of one of the job's keys.
         let given_keys = || given.iter().flat_map(|given| &given.foreign_keys);
@@ -193,27 +194,34 @@ impl ForeignParts {
             .iter()
             .filter(|check| given.iter().all(|given| matching_check(check, &given.checks).is_none()));
         let mut constraints = keys.map(|key| &key.name).chain(checks.map(|check| &check.name));
-        let index = current.indexes.iter().find(|index| !is_given(index));
+
         Self {
             lost_by_staging: columns
                 .first()
                 .map(|name| format!("column `{name}`"))
                 .or(constraints.next().map(|name| format!("constraint `{name}`")))
-                .or(index.map(|index| format!("index `{}`", index.name)))
+                .or(indexes.first().map(|name| format!("index `{name}`")))
                 .or(is_partitioned.then(|| "the partitioning".into())),
-            indexes: indexes.map(|index| index.name.clone()).collect(),
+            indexes,
             columns,
         }
     }
 
-    /// Returns a unique key of the target from which `change` would remove a column. The rest of that key could reject the source's rows.
+    /// Returns a unique key of the target that `change` would replace, or from which it would remove a column. The rest of that key
+    /// could reject the source's rows.
     pub fn broken_unique_key<'a>(&self, current: &'a TableDefinition, change: TableChange<'_>) -> Option<&'a Index> {
         let is_removed = |name: &str| {
             has_name(&change.intent.dropped_columns, name)
                 || change.before.column(name).is_some() && change.after.column(change.intent.new_column_name(name)).is_none()
         };
         let mut own = current.indexes.iter().filter(|index| self.indexes.contains(&index.name));
-        own.find(|index| index.is_unique() && index.columns().any(is_removed))
+        let is_replaced = |name: &str| {
+            change
+                .after
+                .index(name)
+                .is_some_and(|new| !new.is_unique() && change.before.index(name).is_none_or(Index::is_unique))
+        };
+        own.find(|index| index.is_unique() && (index.columns().any(is_removed) || is_replaced(&index.name)))
     }
 }
 

@@ -180,9 +180,9 @@ impl TableLimit {
         if table.map.as_ref().and_then(|map| map.filter.as_ref()) != self.filter.as_ref() {
             return Some("another `where`".to_owned());
         }
-        let key = table.key_names();
+
         for Column { name, .. } in &table.columns {
-            let is_key = has_name(&key, name);
+            let is_key = key_columns(table).any(|own| own == name);
             if !is_key && !table.is_replicated(name) {
                 continue;
             }
@@ -205,7 +205,8 @@ impl TableLimit {
     fn derived_column<'a>(&self, table: &TableSchema, actual: &'a TableSchema) -> Option<&'a str> {
         let is_revealed = |name: &str| {
             let is_constant = table.transforms().mask_of(name).is_some_and(Mask::is_constant);
-            has_name(&table.key_names(), name) || column_of(table, name).is_some() && table.is_replicated(name) && !is_constant
+            key_columns(table).any(|own| is_same_name(own, name))
+                || column_of(table, name).is_some() && table.is_replicated(name) && !is_constant
         };
         let mut derived = self.mask.keys().flat_map(|name| actual.definition.derived_columns(name));
         derived.find(|name| self.mask_of(name).is_none() && is_revealed(name))
@@ -228,12 +229,12 @@ impl TableLimit {
         // The server may resolve an unknown name to a hidden column, for example by ignoring accents.
         let position = |own: &Column| actual.columns.iter().position(|other| is_same_name(&own.name, &other.name));
         let positions: Option<Vec<usize>> = stored.columns.iter().map(position).collect();
-        // Rows that are read through an index reveal the order of its values.
+        // Rows that are read through an index reveal the order of its values, and the bounds of chunks reveal their keys.
         let index = stored.key.as_ref().and_then(|key| actual.definition.index(&key.index));
         positions.is_some_and(|positions| positions.is_sorted())
             // Under another type, `keep_last` could keep another part of the value.
             && self.mask.keys().all(|name| has_same_type(stored, actual, name))
-            && index.is_none_or(|index| !index.columns().any(|name| self.hides(name)))
+            && (stored.key.is_none() || index.is_some_and(|index| index.is_unique() && index.columns().eq(key_columns(stored))))
             && self.has_same_meaning(stored, actual)
     }
 
@@ -266,6 +267,11 @@ impl TableLimit {
             && self.derived_column(stored, actual).is_none()
             && self.filter_columns().iter().all(|name| has_same_type(stored, actual, name))
     }
+}
+
+fn key_columns(table: &TableSchema) -> impl Iterator<Item = &str> {
+    let ordinals = table.key.iter().flat_map(|key| &key.columns);
+    ordinals.filter_map(|at| Some(table.columns.get(*at)?.name.as_str()))
 }
 
 fn column_of<'a>(table: &'a TableSchema, name: &str) -> Option<&'a Column> {

@@ -230,6 +230,18 @@ mod tests {
     }
 
     #[test]
+    fn key_must_be_the_servers_whatever_its_name() {
+        let rule = "mask = { 'ΟΔΟΣ' = 'null' }";
+        let policy = SourcePolicy::new(limits(rule), None);
+        let actual = table("n int, `ΟΔΟΣ` int", rule);
+        let mut stored = actual.clone();
+        stored.key.as_mut().unwrap().columns = vec![0, 1];
+        assert_eq!(policy.sendable_rows(&stored, Some(&actual)), SendableRows::Events);
+        stored.key.as_mut().unwrap().columns = vec![0, 2];
+        assert!(policy.check(&stored).is_err());
+    }
+
+    #[test]
     fn masked_column_cannot_be_declared_the_key() {
         let mut stored = table(COLUMNS, MASK);
         stored.key.as_mut().unwrap().columns = vec![2];

@@ -84,6 +84,8 @@ pub(crate) struct RowConflict {
     pub unique_violation: Option<String>,
     /// See `MismatchedRow::is_other_row_kept`.
     pub is_other_row_kept: bool,
+    /// See `MismatchedRow::foreign_index`.
+    pub foreign_index: Option<String>,
     /// See `MismatchedRow::shards`.
     pub shards: Option<String>,
     pub resolution: Resolution,
@@ -97,6 +99,7 @@ impl RowConflict {
             kind: self.kind,
             is_unique_violation: self.unique_violation.is_some(),
             is_other_row_kept: self.is_other_row_kept,
+            foreign_index: self.foreign_index.clone(),
             shards: self.shards.clone(),
             operation: self.incoming.operation.clone(),
             key: Redactable::sensitive(&self.key),
@@ -120,6 +123,14 @@ pub(crate) struct RowWriter<'a> {
     pub policy: ConflictPolicy,
     /// The job has paused at this transaction before, so an operator may have applied the change by hand.
     pub has_paused: bool,
+}
+
+struct UniqueKeySearch {
+    name: String,
+    /// Whether the source's rows are unique in this key too.
+    is_implied: bool,
+    /// The condition for the rows that have the new row's value; `None` if that value is NULL or unknown.
+    condition: Option<String>,
 }
 
 struct BlockingRows {
@@ -162,8 +173,17 @@ impl RowWriter<'_> {
             self.force_change(change, &blocking).await?;
             return Ok(None);
         };
-        let conflict = self.conflict(kind, change, &blocking)?;
+        let mut conflict = self.conflict(kind, change, &blocking)?;
         if self.policy.on_conflict != OnConflict::TargetWins {
+            if let Some(after) = after
+                && let Some(index) = self
+                    .rejecting_foreign_index(before, after, kind == ConflictKind::Duplicate)
+                    .await?
+            {
+                // The source may have both rows, so neither may displace the other.
+                conflict.foreign_index = Some(index);
+                conflict.resolution.outcome = OnConflict::Pause;
+            }
             self.force_change(change, &blocking).await?;
         }
         Ok(Some(conflict))
@@ -627,6 +647,7 @@ impl RowWriter<'_> {
             unique_violation: (kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken))
                 .then(|| blocking.duplicate_condition.clone().unwrap_or_else(|| "FALSE".into())),
             is_other_row_kept: false,
+            foreign_index: None,
             shards: None,
             found: own.chain(&blocking.duplicates).cloned().collect(),
             resolution: Resolution {
@@ -758,6 +779,50 @@ impl RowWriter<'_> {
 
     /// Returns the condition for rows that have one of the new row's unique values. Functional keys are ignored.
     async fn duplicate_condition(&mut self, after: &Row) -> Result<Option<String>, Error> {
+        let conditions: Vec<String> = self
+            .unique_keys(after)
+            .await?
+            .into_iter()
+            .filter_map(|key| key.condition)
+            .collect();
+        Ok((!conditions.is_empty()).then(|| format!("({})", conditions.join(" OR "))))
+    }
+
+    /// Returns a unique key that only the target has, if it rejects the new row because of a row that the source's keys would permit.
+    async fn rejecting_foreign_index(
+        &mut self,
+        before: Option<&Row>,
+        after: &Row,
+        is_duplicate: bool,
+    ) -> Result<Option<String>, Error> {
+        let (implied, foreign): (Vec<_>, Vec<_>) = self.unique_keys(after).await?.into_iter().partition(|key| key.is_implied);
+        let conditions = implied.into_iter().filter_map(|key| key.condition);
+        let displaced = conditions.chain(["FALSE".to_owned()]).collect::<Vec<_>>().join(" OR ");
+        let own = match before.filter(|_| self.has_key()) {
+            Some(before) => self.sql.key_condition(before)?,
+            None => "FALSE".to_owned(),
+        };
+        let mut unsearchable = None;
+        for key in foreign {
+            match key.condition {
+                Some(condition)
+                    if self
+                        .has_row(&format!("{condition} AND ({displaced} OR {own}) IS NOT TRUE"))
+                        .await? =>
+                {
+                    return Ok(Some(key.name));
+                }
+                None if is_duplicate && !self.has_row(&format!("({displaced}) AND NOT {own}")).await? => {
+                    unsearchable = Some(key.name)
+                }
+                _ => {}
+            }
+        }
+        Ok(unsearchable)
+    }
+
+    /// Returns the unique keys that the target has now.
+    async fn unique_keys(&mut self, after: &Row) -> Result<Vec<UniqueKeySearch>, Error> {
         let schema = &self.sql.table().schema;
         let sql = format!(
             "SELECT index_name, column_name, sub_part FROM information_schema.statistics WHERE {} \
@@ -772,9 +837,19 @@ impl RowWriter<'_> {
                 None => Ok(None),
             });
             let conditions: Option<Vec<String>> = conditions.collect::<Result<_, Error>>()?;
-            keys.extend(conditions.map(|conditions| format!("({})", conditions.join(" AND "))));
+            let name = &key[0].0;
+            let is_covered = |own: &str| {
+                key.iter()
+                    .any(|(_, column, prefix)| column.as_deref() == Some(own) && prefix.is_none())
+            };
+            let mut unique = schema.definition.indexes.iter().filter(|index| index.is_unique());
+            keys.push(UniqueKeySearch {
+                is_implied: unique.any(|own| own.name == *name || !own.is_functional() && own.columns().all(is_covered)),
+                name: name.clone(),
+                condition: conditions.map(|conditions| format!("({})", conditions.join(" AND "))),
+            });
         }
-        Ok((!keys.is_empty()).then(|| format!("({})", keys.join(" OR "))))
+        Ok(keys)
     }
 
     /// Returns the condition that compares one column of a unique key in the same way as the server. Returns `None` if the source

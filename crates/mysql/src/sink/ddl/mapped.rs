@@ -32,6 +32,10 @@ pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema
     let mut left = left_out(before, intent);
     for column in &after.columns {
         match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
+            // The target would show the old column's values as those of the new one.
+            None if before.definition.column(&column.name).is_some() && before.is_replicated(&column.name) => {
+                return Err(at.not_skippable());
+            }
             None => left.push(column.name.clone()),
             Some(old) if !is_same_name(&old.name, &column.name) => {
                 return Err(impossible(format!("column `{}` is renamed", old.name)));

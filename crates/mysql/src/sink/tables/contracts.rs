@@ -344,7 +344,7 @@ pub(crate) fn taken_keys_error(table: &TableName) -> Error {
     Error::refused(diagnostic.with_table(table))
 }
 
-/// Fails if `change` would remove a column from a unique key that only the target has. `current` is the real definition.
+/// Fails if `change` would damage a unique key that only the target has. `current` is the real definition.
 pub(crate) fn require_intact_keys(
     table: &TableName,
     current: &TableDefinition,
@@ -357,10 +357,10 @@ pub(crate) fn require_intact_keys(
     Err(Error::unsuitable(
         format!("table {table} on the target"),
         format!(
-            "unique key `{}`, which only the target has, on a column that the source no longer has",
+            "unique key `{}`, which only the target has, and which does not fit the source's new definition",
             key.name
         ),
-        "no such key, because dropping the column would change it",
+        "no such key, because the job would change or replace it",
         Action::sql(format!(
             "ALTER TABLE {} DROP INDEX {}",
             quote::table(table),
