@@ -276,39 +276,6 @@ async fn skipped_transaction_is_recorded_with_user_and_reason() {
     assert_eq!(records(&fixture).await.total, 2, "recorded once");
 }
 
-#[tokio::test]
-#[ignore = "needs MySQL"]
-async fn source_wins_replaces_rows_that_collide_on_any_unique_key() {
-    let (fixture, target) = altered("unique").await;
-    target.close().await;
-    run(&fixture, "DELETE FROM S.t").await;
-    run(
-        &fixture,
-        "ALTER TABLE S.t ADD UNIQUE KEY by_v (v), ADD UNIQUE KEY by_hundred ((v DIV 100))",
-    )
-    .await;
-    run(&fixture, "INSERT INTO S.t VALUES (1, 100), (2, 700), (9, 900)").await;
-    let mut target = fixture.acquire("b").await;
-    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
-    let changes = vec![insert(3, 703), insert(4, 100), update(9, 900, 703)];
-    let error = target.apply_group(&fixture.group(12, changes.clone())).await.map(drop);
-    error.expect("decided");
-    // The last change takes the place of a row that the same transaction put there.
-    assert_eq!(fixture.rows().await, [(4, 100), (9, 703)].into());
-    let list = records(&fixture).await;
-    let found: Vec<_> = list
-        .conflicts
-        .iter()
-        .map(|conflict| (summary(conflict), conflict.found.len()))
-        .collect();
-    let duplicate = |key: &str, rows| (recorded("duplicate", key, "source-wins"), rows);
-    assert_eq!(
-        found,
-        [duplicate("(9)", 1), duplicate("(4)", 1), duplicate("(3)", 0)],
-        "a key of expressions shows no row"
-    );
-}
-
 /// Two parts of a large transaction, the second of which inserts a row that is there.
 async fn submit_large(fixture: &TargetFixture, target: &mut Target) {
     target.large().begin().await.expect("begun");

@@ -391,3 +391,22 @@ fn p1_unique_key_of_the_target_displaces_no_row_of_the_source() {
     cluster.job_command("resume");
     assert_rows(&cluster, "1a,2a");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn source_wins_replaces_rows_that_collide_on_any_unique_key_of_the_source() {
+    let mut cluster = cluster_with(
+        "anykey",
+        &[TABLE, "ALTER TABLE {}.t ADD UNIQUE (v), ADD UNIQUE by_hundred ((n DIV 100))"],
+        "",
+    );
+    cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (7, 'a', 700), (8, 'y', 200), (9, 'c', 900)"]);
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'a', 100), (2, 'b', 203)",
+        "UPDATE {}.t SET v = 'c' WHERE id = 1",
+    ]);
+    assert_rows(&cluster, "1c,2b");
+    assert_eq!(cluster.job_command("conflicts")["total"], 3);
+}

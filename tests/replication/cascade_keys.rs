@@ -297,8 +297,14 @@ fn p15_cascade_spares_the_rows_that_a_skipped_truncate_has_saved() {
         "ALTER TABLE orders ADD FOREIGN KEY (c) REFERENCES customer (id) ON DELETE CASCADE",
         "DELETE FROM customer WHERE id = 3",
     ]);
-    assert!(cluster.await_failure("PEER1315").to_string().contains("do not skip TRUNCATE"));
+    assert!(
+        cluster
+            .await_failure("PEER1315")
+            .to_string()
+            .contains("must not skip TRUNCATE")
+    );
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.orders"), 1);
+    cluster.on_target(&["RENAME TABLE {}.orders TO {}.saved"]);
     cluster.job.sink.clear();
     cluster.cli(&["submit", "--update", &cluster.file()]);
     cluster.cli(&["resync", &cluster.job.name, "--yes", "--wait"]);

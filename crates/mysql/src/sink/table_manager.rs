@@ -306,7 +306,7 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
                 contracts::join(&mut session, &meta, &job, table, &others).await?;
             }
             if is_requested {
-                table.amend_contract(|history| history.confirm(settings.existing_rows().has_truncated_rows));
+                table.amend_contract(|history| history.confirm(settings.existing_rows().may_have_missed_truncate));
             }
             preparation::prepare(&mut session, known, table, &others, settings.on_ddl()).await
         });

@@ -169,6 +169,18 @@ impl TableLimit {
         missing.filter(|_| self.columns.is_empty())
     }
 
+    /// Returns a column whose mask is neither this limit's nor a constant. Even a stronger mask reveals something else: a smaller
+    /// `keep_last` shows parts of the short values that a greater one hides entirely.
+    pub(super) fn substituted_mask(&self, table: &TableSchema) -> Option<&String> {
+        let is_substituted = |name: &&String| {
+            table
+                .transforms()
+                .mask_of(name)
+                .is_some_and(|mask| !mask.is_constant() && *mask != self.mask[*name])
+        };
+        self.mask.keys().find(is_substituted)
+    }
+
     /// Describes what the table's mapping reveals beyond this limit, if the table has the columns that it claims.
     pub(super) fn excess(&self, table: &TableSchema) -> Option<String> {
         if !self.is_partial() {

@@ -28,7 +28,9 @@ impl SecretLimits {
             None => Some("an unlisted table".to_owned()),
             Some(limit) => match limit.missing_mask(table) {
                 Some(column) => Some(format!("no column `{column}` to mask")),
-                None => limit.excess(table),
+                None => limit
+                    .excess(table)
+                    .or_else(|| Some(format!("another mask for `{}`", limit.substituted_mask(table)?))),
             },
         };
         excess.map_or(Ok(()), |excess| Err(self.exceeded(format!("table {}", table.name), excess)))
@@ -101,7 +103,11 @@ impl SourcePolicy {
             Some(column) if of_job.mask_of(column).is_some() => {
                 Err(untrusted_definition(name, &format!("no column `{column}` to mask")))
             }
-            _ => secret.check(table),
+            _ => secret.check(table).map_err(|fault| {
+                of_job.substituted_mask(table).map_or(fault, |column| {
+                    untrusted_definition(name, &format!("another mask for `{column}`"))
+                })
+            }),
         }
     }
 
@@ -182,7 +188,6 @@ mod tests {
             (MASK, "columns = ['id', 'n']", true),
             ("", "where = 'id > 1'", true),
             (MASK, "", false),
-            (MASK, "mask = { e = { keep_last = 1 } }", false),
             (
                 "mask = { e = { hash = { secret = 'a' } } }",
                 "mask = { e = { hash = { secret = 'b' } } }",
@@ -239,6 +244,12 @@ mod tests {
         assert_eq!(policy.sendable_rows(&stored, Some(&actual)), SendableRows::Events);
         stored.key.as_mut().unwrap().columns = vec![0, 2];
         assert!(policy.check(&stored).is_err());
+    }
+
+    #[test]
+    fn secret_accepts_no_other_mask_than_a_constant() {
+        let secret = SecretLimits::new("src".into(), limits(MASK));
+        assert!(secret.check(&table(COLUMNS, "mask = { e = { keep_last = 1 } }")).is_err());
     }
 
     #[test]

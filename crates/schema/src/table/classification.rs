@@ -20,7 +20,7 @@ impl Contract {
         let condition = filter.filter(|_| map.is_some_and(|map| !map.is_filter_hidden));
         let origin = table.transforms().origin_filter();
         let marks_rows = table.transforms().deleted_at().is_some();
-        let keeps_rows = skipped.contains(&RowKind::Delete) || history.has_truncated_rows;
+        let keeps_rows = skipped.contains(&RowKind::Delete) || history.has_truncated_rows || history.may_have_missed_truncate;
         let is_partial = filter.is_some() || !skipped.is_empty();
         let is_active = target == TargetRole::Active;
         // The target's own site writes the rows outside the filter.

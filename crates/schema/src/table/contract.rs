@@ -61,9 +61,12 @@ pub enum RowProvenance {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowHistory {
     pub provenance: RowProvenance,
-    /// Whether the table may have rows that a skipped `TRUNCATE` has saved.
+    /// Whether the table has rows that a skipped `TRUNCATE` has saved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_truncated_rows: bool,
+    /// Whether the job skips `TRUNCATE`, and has not seen a part of the table's history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_missed_truncate: bool,
     /// The boundaries of earlier rules, whose rows the current resynchronization has yet to remove. `None` stands for all rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_conditions: Vec<Option<String>>,
@@ -73,13 +76,13 @@ pub struct RowHistory {
 }
 
 impl RowHistory {
-    /// Records a `peer resync`, which declares the rows within the boundary to be the job's. Rows that a skipped `TRUNCATE` has saved
-    /// stay only if the job still skips that statement.
+    /// Records a `peer resync`, which declares the rows within the boundary to be the job's. A missed `TRUNCATE`
+    /// is assumed only while the job skips that statement.
     pub fn confirm(&mut self, skips_truncate: bool) {
         if self.provenance == RowProvenance::Unconfirmed {
             self.provenance = RowProvenance::Own;
         }
-        self.has_truncated_rows &= skips_truncate;
+        self.may_have_missed_truncate &= skips_truncate;
     }
 }
 

@@ -116,10 +116,14 @@ impl Mask {
         matches!(self, Self::Null | Self::Value(_))
     }
 
-    /// Whether the result is known to reveal nothing that `other` hides. A smaller `keep_last` does not qualify, because it shows parts of
-    /// values that are short enough for a greater one to hide entirely.
+    /// A constant hides the most, then a hash, and then `keep_last` with the fewest characters. Hashes with different keys are incomparable.
     pub fn hides_as_much_as(&self, other: &Self) -> bool {
-        self == other || self.is_constant()
+        let revealed = |mask: &Self| match mask {
+            Self::Null | Self::Value(_) => 0,
+            Self::Hash { .. } => 1,
+            Self::KeepLast(count) => 2 + u32::from(*count),
+        };
+        self == other || self.is_constant() || revealed(self) < revealed(other)
     }
 }
 

@@ -196,7 +196,7 @@ fn with_contracts(
         })?;
         table.state = known.state.clone();
         let mut history = known.contract().history().clone();
-        history.has_truncated_rows |= change.restart.is_some() && settings.existing_rows().has_truncated_rows;
+        history.may_have_missed_truncate |= change.restart.is_some() && settings.existing_rows().may_have_missed_truncate;
         table.set_contract(role, history);
         // The rows of a former archive are deleted only on request.
         if surplus_reaction(known) == Reaction::Skip && surplus_reaction(table) == Reaction::Apply {

@@ -424,7 +424,10 @@ impl Steps<'_> {
         self.at.outcome.invalidate_ghosts(name);
         let mut table = self.at.known(name)?.clone();
         if self.at.mode != DdlMode::Returning {
-            table.amend_contract(|history| history.has_truncated_rows = !self.applies());
+            table.amend_contract(|history| {
+                history.has_truncated_rows = !self.applies();
+                history.may_have_missed_truncate = false;
+            });
         }
         self.at.outcome.put(table.clone());
         if !self.applies() {

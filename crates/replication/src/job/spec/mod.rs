@@ -483,7 +483,7 @@ impl MysqlSink {
                 _ if self.has_loop_guard => RowProvenance::Own,
                 ExistingTable::Empty | ExistingTable::Truncate | ExistingTable::Drop => RowProvenance::Unconfirmed,
             },
-            has_truncated_rows: self.skips_truncate(),
+            may_have_missed_truncate: self.skips_truncate(),
             ..RowHistory::default()
         }
     }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::GroupTable;
 use peer_replication::apply::cascade::{CascadeKeys, CascadeStep, NewValues, RowImpact};
-use peer_replication::diagnostic::{Action, Disposition, Remedy};
+use peer_replication::diagnostic::{Disposition, Remedy};
 use peer_schema::row::{Change, Row};
 use peer_schema::table::{SchemaId, TableKind};
 use tracing::{debug, warn};
@@ -258,12 +258,6 @@ fn cannot_follow(step: &CascadeStep<'_>, reason: &str) -> Error {
 
 fn forbidden(step: &CascadeStep<'_>, kind: TableKind) -> Error {
     let table = &step.child().schema.name;
-    let fix = if kind == TableKind::Archive {
-        Action::edit_job("do not skip TRUNCATE in `on_ddl` or `filter.skip`")
-            .note("First save the rows that only the target has.")
-    } else {
-        rename_to_backup(table)
-    };
     Error::unsuitable(
         format!("table {table} ({kind}) on the target"),
         format!(
@@ -271,6 +265,8 @@ fn forbidden(step: &CascadeStep<'_>, kind: TableKind) -> Error {
             step.constraint()
         ),
         "only the source's rows, because the source does not log which rows a cascade changes",
-        fix.then(Remedy::Resync),
+        rename_to_backup(table)
+            .then(Remedy::Resync)
+            .note("The job must not skip TRUNCATE."),
     )
 }
