@@ -259,9 +259,9 @@ impl Topology {
         self.kind != Kind::Archive && !self.is_merged()
     }
 
-    /// Whether the sources' current rows determine the target's rows, and no mask depends on the statements in between.
+    /// Whether the sources' current rows determine the target's rows, and neither a mask nor `on_ddl` depends on the statements in between.
     pub fn is_mirror(&self) -> bool {
-        self.owns_all_rows() && !self.is_transformed
+        self.owns_all_rows() && !self.is_transformed && self.on_drop_column() == "apply"
     }
 
     /// The job replicates the rows whose `v` is not a multiple of this number.
@@ -296,12 +296,14 @@ impl Topology {
             return text + "[[tables]]\nschema = \"neighbor\"\n";
         }
         let on_truncate = if self.skips_truncate() { "skip" } else { "apply" };
-        writeln!(
-            text,
-            "on_ddl = {{ truncate = {on_truncate:?}, drop-column = {:?} }}",
-            self.on_drop_column()
-        )
-        .unwrap();
+        if self.skips_truncate() || self.on_drop_column() != "apply" {
+            writeln!(
+                text,
+                "on_ddl = {{ truncate = {on_truncate:?}, drop-column = {:?} }}",
+                self.on_drop_column()
+            )
+            .unwrap();
+        }
         text += &self.sink_settings(job);
         for table in self.tables() {
             if self.filter_modulus().is_some() || self.is_transformed {

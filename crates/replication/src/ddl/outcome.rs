@@ -175,7 +175,7 @@ impl DdlOutcome {
     /// Applies a `DdlStep::Replace` for a table that exists at this position of the log, but no longer exists on the source.
     pub fn remove_vanished(&mut self, name: &TableName) {
         self.remove(name);
-        self.catalog.add_skipped(name);
+        self.catalog.add_vanished(name);
     }
 
     /// Whether the table's definition was read on the source after this schema change, and so already shows its effect.

@@ -21,6 +21,8 @@ pub struct Catalog {
     /// Tables whose `CREATE TABLE` was skipped. They may already exist on the source, so a later `CREATE TABLE IF NOT EXISTS`
     /// may have had no effect.
     skipped: Vec<TableName>,
+    /// The skipped tables that the source no longer had. Their children are copied again, so their cascades do not matter.
+    vanished: Vec<TableName>,
     /// The source and target names of tables that stayed on the target because the job skipped their `DROP` or `RENAME` together with
     /// its backlog.
     abandoned: Vec<(TableName, TableName)>,
@@ -135,6 +137,15 @@ impl Catalog {
         self.skipped.contains(table)
     }
 
+    pub fn is_vanished(&self, table: &TableName) -> bool {
+        self.vanished.contains(table)
+    }
+
+    pub(crate) fn add_vanished(&mut self, table: &TableName) {
+        self.add_skipped(table);
+        push_bounded(&mut self.vanished, table.clone());
+    }
+
     pub fn add_skipped(&mut self, table: &TableName) {
         self.forget(table);
         push_bounded(&mut self.skipped, table.clone());
@@ -160,6 +171,7 @@ impl Catalog {
         self.ghosts
             .retain(|ghost| ghost.definition.name != *table && ghost.original != *table);
         self.skipped.retain(|skipped| skipped != table);
+        self.vanished.retain(|skipped| skipped != table);
         self.abandoned.retain(|(source, _)| source != table);
     }
 }

@@ -325,7 +325,7 @@ impl Scope {
     /// example because its `CREATE TABLE` was skipped.
     pub(super) fn lost_cascades(&self, table: &TableName, covered: Option<&TransactionId>) -> Vec<(TableName, ForeignKey)> {
         let parent = self.known(table);
-        if self.has_unlogged_cascades && parent.is_some() {
+        if self.has_unlogged_cascades && (parent.is_some() || self.catalog.is_vanished(table)) {
             return Vec::new();
         }
         let is_lost = |child: &TableSchema, key: &ForeignKey| match parent {
