@@ -22,6 +22,7 @@ pub struct Catalog {
     /// may have had no effect.
     skipped: Vec<TableName>,
     /// The skipped tables that the source no longer had. Their children are copied again, so their cascades do not matter.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     vanished: Vec<TableName>,
     /// The source and target names of tables that stayed on the target because the job skipped their `DROP` or `RENAME` together with
     /// its backlog.
