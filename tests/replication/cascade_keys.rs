@@ -258,6 +258,33 @@ fn cascade_exceeds_a_page_and_a_statement() {
     }
 }
 
+/// The later statements of the packet reuse the parent's key, so they must wait until the cascade has changed all its rows.
+#[test]
+#[ignore = "needs MySQL"]
+fn cascade_exceeds_a_statement_in_the_middle_of_a_packet() {
+    let cluster = cluster_with(
+        "caspacket",
+        &[
+            "CREATE TABLE p (id INT PRIMARY KEY)",
+            "CREATE TABLE c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE ON UPDATE CASCADE)",
+            "INSERT INTO p VALUES (1)",
+            &fill("c", 51_000, "n, 1"),
+        ],
+    );
+    start(&cluster, &["p", "c"]);
+    for (change, key) in [("UPDATE p SET id = 2", 1), ("DELETE FROM p WHERE id = 2", 2)] {
+        cluster.on_source(&[
+            "USE {}",
+            "BEGIN",
+            change,
+            &format!("INSERT INTO p VALUES ({key})"),
+            &format!("INSERT INTO c VALUES (-{key}, {key})"),
+            "COMMIT",
+        ]);
+        cluster.await_caught_up(&["p", "c"]);
+    }
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn p17_keys_that_cannot_be_followed_are_refused() {
@@ -401,6 +428,7 @@ const TYPES: &[(&str, &str)] = &[
     ("ENUM('9', '8', '7', '6', '5', '4', '3', '2', '1')", "#"),
 ];
 const GRAPH_TABLES: u64 = 4;
+const ROUND_CHANGES: usize = 8;
 
 /// Generates tables with random keys, which may be composite, non-unique, overlapping or cyclic, and writes to them.
 struct KeyGraph {
@@ -475,7 +503,8 @@ impl KeyGraph {
         sql + ")"
     }
 
-    fn round(&mut self) -> Vec<String> {
+    /// Returns the statements that fill the tables again, and the changes that may cascade, each after its settings.
+    fn round(&mut self) -> (Vec<String>, Vec<[String; 2]>) {
         let mut statements = vec!["SET foreign_key_checks = 0, binlog_row_image = FULL".to_owned()];
         for number in 0..GRAPH_TABLES {
             let row = |id| format!("({id}, {}, {}, {})", self.value(6), self.value(6), self.value(6));
@@ -484,23 +513,22 @@ impl KeyGraph {
             statements.push(format!("DELETE FROM {table}"));
             statements.push(format!("INSERT INTO {table} (id, a, b, c) VALUES {}", rows.join(", ")));
         }
-        statements.push(format!(
-            "SET foreign_key_checks = 1, binlog_row_image = {}",
-            self.pick(&["FULL", "MINIMAL"])
-        ));
-        for _ in 0..8 {
+        let image = self.pick(&["FULL", "MINIMAL"]);
+        let mut changes = Vec::new();
+        for _ in 0..ROUND_CHANGES {
             let table = self.any_table(GRAPH_TABLES - 1);
             let rows = format!("id IN ({}, {})", self.random.below(12), self.random.below(12));
-            statements.push(match self.random.below(3) {
+            let change = match self.random.below(3) {
                 0 => format!("DELETE FROM {table} WHERE {rows}"),
                 _ => format!(
                     "UPDATE {table} SET {} = {} WHERE {rows}",
                     self.pick(&["a", "b", "c"]),
                     self.value(9)
                 ),
-            });
+            };
+            changes.push([format!("SET foreign_key_checks = 1, binlog_row_image = {image}"), change]);
         }
-        statements
+        (statements, changes)
     }
 }
 
@@ -534,7 +562,10 @@ fn random_key_graphs_have_the_result_of_the_source() {
         cluster.runtime.block_on(async {
             let mut conn = cluster.source.conn().await;
             conn.query_drop(cluster.expand("USE {}")).await.unwrap();
-            for sql in graphs.iter_mut().flat_map(KeyGraph::round) {
+            let (setups, changes): (Vec<_>, Vec<_>) = graphs.iter_mut().map(KeyGraph::round).unzip();
+            // The changes of different graphs alternate, so that the sink reorders them.
+            let alternating = (0..ROUND_CHANGES).flat_map(|at| changes.iter().flat_map(move |graph| graph[at].clone()));
+            for sql in setups.into_iter().flatten().chain(alternating) {
                 match conn.query_drop(&sql).await {
                     Ok(()) => println!("{sql};"),
                     Err(mysql_async::Error::Server(error)) if REJECTED.contains(&error.code) => {}

@@ -346,12 +346,7 @@ impl TargetTables {
         rows_min: usize,
         limits: StatementLimits,
     ) -> Result<Vec<CheckedStatement>, Error> {
-        let mut statements = Vec::new();
-        for effect in &group.tables {
-            let table = self.get(effect.table)?;
-            statements.extend(table.statements(effect, rows_min, limits, self.policy.check)?);
-        }
-        Ok(statements)
+        group_statements(&group.tables, |id| self.get(id), rows_min, limits, self.policy.check)
     }
 
     /// Folds some changes of one transaction, and returns their statements.
@@ -490,6 +485,22 @@ impl TargetTables {
         self.needs_full_images |= is_wanted;
         is_wanted
     }
+}
+
+/// Returns the statements for effects that are written in one transaction. See `TargetTable::statements` for `rows_min`.
+pub(crate) fn group_statements<'a>(
+    effects: &[TableEffect],
+    table: impl Fn(SchemaId) -> Result<&'a TargetTable, Error>,
+    rows_min: usize,
+    limits: StatementLimits,
+    check: RowCheck,
+) -> Result<Vec<CheckedStatement>, Error> {
+    let Some(first) = effects.first() else { return Ok(Vec::new()) };
+    let mut statements = Vec::new();
+    for effect in table(first.table)?.cascade_keys.coalesce(effects) {
+        statements.extend(table(effect.table)?.statements(&effect, rows_min, limits, check)?);
+    }
+    Ok(statements)
 }
 
 pub(crate) fn unknown_table(id: SchemaId) -> Error {

@@ -2,6 +2,7 @@
 //!
 //! The rules are InnoDB's. The MySQL sink follows the steps depth first, and reads the rows through which a cascade continues.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use peer_schema::table::target_table::staging_name;
 use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableKind, TableSchema};
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
+use crate::apply::net_effect::TableEffect;
 use crate::contract::{Reaction, TableEvent, Tenancy};
 
 /// The new value of each updated column, by ordinal; `None` is NULL.
@@ -24,6 +26,8 @@ pub struct CascadeKeys {
     by_parent: HashMap<SchemaId, Vec<Reference>>,
     /// The recorded kind of each table.
     kinds: HashMap<SchemaId, TableKind>,
+    /// The connected component of each table in the graph of keys, named after its first table.
+    components: HashMap<SchemaId, SchemaId>,
 }
 
 #[derive(Debug)]
@@ -72,7 +76,34 @@ impl CascadeKeys {
         for references in by_parent.values_mut() {
             references.sort_by_cached_key(Reference::rank);
         }
-        Self { by_parent, kinds }
+        let components = connected_components(&tables, by_parent.values().flatten());
+        Self {
+            by_parent,
+            kinds,
+            components,
+        }
+    }
+
+    /// Joins the cascading changes of a table that only changes to unrelated tables separate, so that deletes can share a cascade.
+    /// Changes keep their order among tables that are connected by keys.
+    pub fn coalesce<'e>(&self, effects: &'e [TableEffect]) -> Vec<Cow<'e, TableEffect>> {
+        let mut coalesced: Vec<Cow<'e, TableEffect>> = Vec::new();
+        let mut last_of_component = HashMap::new();
+        for effect in effects {
+            let last = last_of_component
+                .entry(self.components.get(&effect.table))
+                .or_insert(coalesced.len());
+            match coalesced.get_mut(*last) {
+                Some(earlier) if earlier.table == effect.table && effect.has_only_cascades() => {
+                    earlier.to_mut().in_order.extend_from_slice(&effect.in_order);
+                }
+                _ => {
+                    *last = coalesced.len();
+                    coalesced.push(Cow::Borrowed(effect));
+                }
+            }
+        }
+        coalesced
     }
 
     /// Returns the kind of a step's table if its contract does not let a cascade change its rows.
@@ -125,6 +156,27 @@ impl CascadeKeys {
         }
         reachable
     }
+}
+
+/// Tables are identified by name, because several shards may write one target table.
+fn connected_components<'a>(
+    tables: &'a [(SchemaId, Arc<GroupTable>)],
+    references: impl Iterator<Item = &'a Reference>,
+) -> HashMap<SchemaId, SchemaId> {
+    let mut neighbors: HashMap<&TableName, Vec<&TableName>> = HashMap::new();
+    for Reference { parent, child, .. } in references {
+        neighbors.entry(&parent.schema.name).or_default().push(&child.schema.name);
+        neighbors.entry(&child.schema.name).or_default().push(&parent.schema.name);
+    }
+    let mut by_name = HashMap::new();
+    for (id, table) in tables {
+        let mut pending = vec![&table.schema.name];
+        while let Some(name) = pending.pop() {
+            by_name.entry(name).or_insert(*id);
+            pending.extend(neighbors.remove(name).unwrap_or_default());
+        }
+    }
+    tables.iter().map(|(id, table)| (*id, by_name[&table.schema.name])).collect()
 }
 
 impl Reference {
@@ -354,6 +406,50 @@ mod tests {
             lines.extend(plan(keys, step.impact()));
         }
         lines
+    }
+
+    /// Coalesces one cascading delete from each of these tables, and returns the table and the number of changes of each effect.
+    fn coalesced(keys: &CascadeKeys, tables: &[u32]) -> Vec<(u32, usize)> {
+        let effects: Vec<_> = tables.iter().map(|table| cascading_delete(SchemaId(*table))).collect();
+        keys.coalesce(&effects)
+            .iter()
+            .map(|effect| (effect.table.0, effect.in_order.len()))
+            .collect()
+    }
+
+    fn cascading_delete(table: SchemaId) -> TableEffect {
+        let delete = Change::Delete {
+            table,
+            before: Row(Vec::new().into()),
+        };
+        TableEffect {
+            in_order: vec![Change::Cascade(Box::new(delete))],
+            ..TableEffect::new(table)
+        }
+    }
+
+    #[test]
+    fn cascades_are_coalesced_only_across_unrelated_tables() {
+        let other_parent = "FOREIGN KEY (a) REFERENCES t2 (a) ON DELETE CASCADE";
+        let keys = keys(&[&[], &[CASCADE, other_parent], &[], &[]]);
+        assert_eq!(coalesced(&keys, &[0, 3, 0, 3, 0]), [(0, 3), (3, 2)]);
+        assert_eq!(coalesced(&keys, &[0, 1, 0, 3, 0]), [(0, 1), (1, 1), (0, 2), (3, 1)]);
+        assert_eq!(coalesced(&keys, &[0, 2, 0]), [(0, 1), (2, 1), (0, 1)]);
+    }
+
+    #[test]
+    fn effect_with_other_changes_is_not_coalesced() {
+        let mut folded = cascading_delete(ROOT);
+        let row = folded.in_order[0].rows().next().cloned();
+        folded.inserts.extend(row.clone());
+        let transient = TableEffect {
+            passing: row,
+            ..cascading_delete(ROOT)
+        };
+        let mut ordered = cascading_delete(ROOT);
+        ordered.in_order.insert(0, ordered.in_order[0].plain().clone());
+        let effects = [cascading_delete(ROOT), folded, transient, ordered];
+        assert_eq!(keys(&[&[], &[CASCADE]]).coalesce(&effects).len(), effects.len());
     }
 
     #[test]

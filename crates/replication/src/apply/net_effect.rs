@@ -80,6 +80,10 @@ impl TableEffect {
         self.rows() == 0 && self.in_order.is_empty() && self.passing.is_none()
     }
 
+    pub(crate) fn has_only_cascades(&self) -> bool {
+        self.rows() == 0 && self.passing.is_none() && self.in_order.iter().all(|change| matches!(change, Change::Cascade(_)))
+    }
+
     /// Returns the number of changed rows, excluding `in_order`.
     pub fn rows(&self) -> usize {
         self.deletes.len() + self.updates.len() + self.inserts.len() + self.partials.len()

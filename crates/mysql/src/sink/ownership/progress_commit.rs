@@ -91,11 +91,11 @@ pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     )
 }
 
-/// Returns a statement that fails if the previous statement did not affect `expected` rows. It avoids `DO`, because MariaDB
-/// ignores errors in a `DO` statement.
-pub(crate) fn guard_statement(expected: u64, flavor: Flavor) -> String {
+/// Returns a statement that fails unless the number of rows that the previous statement affected compares with `rows` in this way. It
+/// avoids `DO`, because MariaDB ignores errors in a `DO` statement.
+pub(crate) fn guard_statement(operator: char, rows: u64, flavor: Flavor) -> String {
     format!(
-        "SET @peer_guard = IF(ROW_COUNT() = {expected}, 1, {})",
+        "SET @peer_guard = IF(ROW_COUNT() {operator} {rows}, 1, {})",
         flavor.failing_expression()
     )
 }

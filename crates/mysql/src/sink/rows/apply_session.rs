@@ -5,6 +5,7 @@
 //! group is sent in several packets, and this module checks the row counts before it sends the progress update. After a failure
 //! the transaction is rolled back, unless the connection is gone.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use itertools::Itertools;
@@ -18,7 +19,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
-use crate::sink::rows::cascade::PreparedCascade;
+use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
 use crate::sink::rows::load_data;
 use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
 use crate::sink::rows::row_events::{format_description, is_row_event};
@@ -31,6 +32,8 @@ const PACKET_BYTES: usize = 1 << 20;
 /// Maximum statements per packet. All statements in a packet share one timeout, and each statement on a keyless table scans the
 /// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
 const PACKET_STATEMENTS_MAX: usize = 16;
+/// Pending statements from which those of cascades are sent. It bounds memory, because each change adds one for every child table.
+const PENDING_STATEMENTS_MAX: usize = 256;
 /// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
 const EMPTY_ROWS: u64 = 50_000;
 /// Restores the settings after a `CHANGES_SETTINGS` statement, in case a failure skipped the statement that normally restores
@@ -100,9 +103,15 @@ impl GroupFailure {
 }
 
 /// Returns whether a statement must be sent in its own packet. This applies to row events, to statements whose warnings are checked,
-/// and to statements that affect an unknown number of rows, because those may take as long as all other statements together.
+/// and to statements that affect an unlimited number of rows, because those may take as long as all other statements together.
 fn needs_own_packet(statement: &CheckedStatement) -> bool {
-    is_row_event(statement) || statement.empty_enums > 0 || (statement.expected == ANY_COUNT && statement.key.is_none())
+    is_row_event(statement)
+        || statement.empty_enums > 0
+        || (statement.expected == ANY_COUNT && statement.key.is_none() && statement.row_limit.is_none())
+}
+
+fn is_failed_guard(error: &Error) -> bool {
+    error.server_code().is_some_and(|code| FAILING_EXPRESSION.contains(&code))
 }
 
 /// Returns the tables that the statements write with row events, each once.
@@ -110,6 +119,9 @@ pub(crate) fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator
     let events = statements.iter().filter(|statement| is_row_event(statement));
     events.map(|statement| &statement.table.schema.name).unique()
 }
+
+/// A statement that has yet to be sent, after the index that a `GroupFailure` reports for it.
+type PendingStatement<'a> = (usize, Cow<'a, CheckedStatement>);
 
 /// The purpose of a statement in a packet.
 #[derive(Clone, Copy)]
@@ -280,66 +292,104 @@ impl ApplySession {
     }
 
     async fn execute_with_cascades(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
-        let mut from = 0;
-        for (at, statement) in statements.iter().enumerate() {
-            let Some(parents) = &statement.cascade else { continue };
+        let mut pending = Vec::new();
+        let mut indexes = 0..statements.len();
+        while let Some(at) = indexes.next() {
+            let statement = &statements[at];
+            let Some(parents) = &statement.cascade else {
+                pending.push((at, Cow::Borrowed(statement)));
+                continue;
+            };
             let failed = |error| GroupFailure::Statement {
                 at,
                 error: Some(error),
                 found: None,
             };
-            self.execute_packets(&statements[..at], from).await?;
-            let preparing = PreparedCascade::prepare(&mut self.session, parents.keys(), &statement.table, parents.changes());
-            let cascade = Box::pin(preparing).await.map_err(failed)?;
-            from = at + 1 + parents.statements();
-            self.execute_packets(&statements[..from], at + 1).await?;
-            cascade.run(&mut self.session, &[]).await.map_err(failed)?;
+            let own = indexes
+                .by_ref()
+                .take(parents.statements())
+                .map(|at| (at, Cow::Borrowed(&statements[at])));
+            let direct = direct_statements(parents.keys(), &statement.table, parents.changes(), self.session.flavor());
+            if let Some(children) = direct.map_err(failed)? {
+                pending.extend(own.chain(children.into_iter().map(|child| (at, Cow::Owned(child)))));
+                if pending.len() >= PENDING_STATEMENTS_MAX {
+                    self.flush(&mut pending).await?;
+                }
+            } else {
+                self.flush(&mut pending).await?;
+                let preparing = PreparedCascade::prepare(&mut self.session, parents.keys(), &statement.table, parents.changes());
+                let cascade = Box::pin(preparing).await.map_err(failed)?;
+                self.flush(&mut own.collect()).await?;
+                cascade.run(&mut self.session, &[]).await.map_err(failed)?;
+            }
         }
-        self.execute_packets(statements, from).await
+        self.flush(&mut pending).await
     }
 
-    /// Runs the statements from index `from` on.
-    async fn execute_packets(&mut self, statements: &[CheckedStatement], mut from: usize) -> Result<(), GroupFailure> {
-        while from < statements.len() {
-            if statements[from].sql.len() >= self.packet_bytes_max {
-                self.execute_long(from, &statements[from]).await?;
-                from += 1;
-                continue;
+    /// Runs and removes all pending statements.
+    async fn flush(&mut self, pending: &mut Vec<PendingStatement<'_>>) -> Result<(), GroupFailure> {
+        let mut done = 0;
+        while let Some((at, first)) = pending.get(done) {
+            if first.sql.len() >= self.packet_bytes_max && first.row_limit.is_none() {
+                self.execute_long(*at, first).await?;
+                done += 1;
+            } else {
+                done += self.execute_packet(&pending[done..]).await?;
             }
-            let mut packet = Packet::default();
-            let mut to = from;
-            while to < statements.len() && to - from < PACKET_STATEMENTS_MAX {
-                let is_next_alone = needs_own_packet(&statements[to]) || needs_own_packet(&statements[from]);
-                if !packet.is_empty() && (is_next_alone || packet.bytes() + statements[to].sql.len() > self.limits().bytes) {
-                    break;
-                }
-                packet.push(&statements[to].sql);
-                to += 1;
-            }
-            self.check_size(&packet, &statements[from]).map_err(GroupFailure::Other)?;
-            let counts = packet
-                .run(&mut self.session, "row changes", ROWS_TIMEOUT)
-                .await
-                .map_err(|failed| GroupFailure::Statement {
-                    at: from + failed.statement,
-                    error: Some(failed.error),
-                    found: None,
-                })?;
-            self.check_warnings(from, &statements[from]).await?;
-            let wrong = counts
-                .iter()
-                .zip(&statements[from..to])
-                .position(|(found, statement)| statement.expected != ANY_COUNT && *found != statement.expected);
-            if let Some(at) = wrong {
-                return Err(GroupFailure::Statement {
-                    at: from + at,
-                    error: None,
-                    found: Some(counts[at]),
-                });
-            }
-            from = to;
         }
+        pending.clear();
         Ok(())
+    }
+
+    /// Sends as many statements as fit in one packet, and returns how many are complete. A guard ends the packet at a statement that
+    /// has reached its row limit, because it must be repeated before any later one runs.
+    async fn execute_packet(&mut self, pending: &[PendingStatement<'_>]) -> Result<usize, GroupFailure> {
+        let (first_at, first) = &pending[0];
+        let mut packet = Packet::default();
+        let mut roles = Vec::new();
+        let mut sent = 0;
+        for (_, statement) in pending.iter().take(PACKET_STATEMENTS_MAX) {
+            let is_alone = needs_own_packet(statement) || needs_own_packet(first);
+            if !packet.is_empty() && (is_alone || packet.bytes() + statement.sql.len() > self.limits().bytes) {
+                break;
+            }
+            packet.push(&statement.sql);
+            roles.push(Role::Row(sent));
+            if let Some(limit) = statement.row_limit {
+                packet.push(&guard_statement('<', limit, self.session.flavor()));
+                roles.push(Role::Guard(sent));
+            }
+            sent += 1;
+        }
+        self.check_size(&packet, first)?;
+        let failed = |number: usize, error, found| GroupFailure::Statement {
+            at: pending[number].0,
+            error,
+            found,
+        };
+        let (counts, complete) = match packet.run(&mut self.session, "row changes", ROWS_TIMEOUT).await {
+            Ok(counts) => (counts, sent),
+            Err(PacketError { counts, error }) => match roles.get(counts.len()).copied() {
+                Some(Role::Guard(number)) if is_failed_guard(&error) => (counts, number),
+                Some(Role::Row(number) | Role::Guard(number)) => {
+                    return Err(failed(
+                        number,
+                        Some(error.with_table(&pending[number].1.table.schema.name)),
+                        None,
+                    ));
+                }
+                _ => return Err(GroupFailure::Other(error)),
+            },
+        };
+        self.check_warnings(*first_at, first).await?;
+        for (role, found) in roles.into_iter().zip(counts) {
+            if let Role::Row(number) = role
+                && ![ANY_COUNT, found].contains(&pending[number].1.expected)
+            {
+                return Err(failed(number, None, Some(found)));
+            }
+        }
+        Ok(complete)
     }
 
     /// Fails if IGNORE has hidden an error of the statement that has just run, and returns that error. The statement is not undone.
@@ -420,7 +470,7 @@ impl ApplySession {
             .await
             .map(drop)
             .map_err(|failed| {
-                if sent + failed.statement == inside.len() {
+                if sent + failed.statement() == inside.len() {
                     GroupFailure::Commit(failed.error)
                 } else {
                     GroupFailure::Other(failed.error)
@@ -450,7 +500,7 @@ impl ApplySession {
             roles.push(Role::Row(at));
             let is_folded = folded.is_some() && at + 1 == statements.len();
             if statement.expected != ANY_COUNT && !is_folded {
-                packet.push(&guard_statement(statement.expected, self.session.flavor()));
+                packet.push(&guard_statement('=', statement.expected, self.session.flavor()));
                 roles.push(Role::Guard(at));
             }
         }
@@ -470,7 +520,7 @@ impl ApplySession {
         let outcome = packet.run(&mut self.session, "a group", COMMIT_TIMEOUT).await;
         outcome
             .map(drop)
-            .map_err(|PacketError { statement, error }| match roles.get(statement) {
+            .map_err(|PacketError { counts, error }| match roles.get(counts.len()) {
                 _ if error.is_connection_gone() => GroupFailure::Other(error),
                 Some(Role::Row(at)) => GroupFailure::Statement {
                     at: *at,
@@ -482,13 +532,11 @@ impl ApplySession {
                     error: None,
                     found: None,
                 },
-                Some(Role::Progress) if error.server_code().is_some_and(|code| FAILING_EXPRESSION.contains(&code)) => {
-                    GroupFailure::Statement {
-                        at: statements.len() - 1,
-                        error: None,
-                        found: None,
-                    }
-                }
+                Some(Role::Progress) if is_failed_guard(&error) => GroupFailure::Statement {
+                    at: statements.len() - 1,
+                    error: None,
+                    found: None,
+                },
                 Some(Role::Progress) => GroupFailure::Commit(error),
                 Some(Role::Frame) | None => GroupFailure::Other(error),
             })

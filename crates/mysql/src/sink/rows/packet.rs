@@ -27,8 +27,16 @@ pub(crate) struct Packet {
 /// `statement` is only a lower bound and the outcome is unknown.
 #[derive(Debug)]
 pub(crate) struct PacketError {
-    pub statement: usize,
+    /// The affected rows of each earlier statement.
+    pub counts: Vec<u64>,
     pub error: Error,
+}
+
+impl PacketError {
+    /// Returns the index of the statement that failed.
+    pub(crate) fn statement(&self) -> usize {
+        self.counts.len()
+    }
 }
 
 impl Packet {
@@ -77,13 +85,10 @@ impl Packet {
         match outcome {
             Ok(()) if counts.len() == self.statements => Ok(counts),
             Ok(()) => Err(PacketError {
-                statement: counts.len(),
                 error: session.unexpected(format!("{} answers", counts.len()), format!("{} answers", self.statements)),
+                counts,
             }),
-            Err(error) => Err(PacketError {
-                statement: counts.len(),
-                error,
-            }),
+            Err(error) => Err(PacketError { counts, error }),
         }
     }
 }

@@ -71,6 +71,8 @@ pub struct CheckedStatement {
     /// The number of ENUM error values that the statement stores. If there are any, it has IGNORE, and raises one warning for each.
     /// Any further warning, except about deprecated syntax, is an error that IGNORE has hidden.
     pub empty_enums: usize,
+    /// If set, the statement has this LIMIT, and must be repeated until it affects fewer rows.
+    pub(crate) row_limit: Option<u64>,
     /// If set, this entry has no SQL of its own. It announces a cascade, whose statements depend on the rows that it finds.
     pub(crate) cascade: Option<Arc<CascadingChanges>>,
 }
@@ -111,6 +113,14 @@ impl CheckedStatement {
         }
     }
 
+    /// Creates a statement that affects any number of rows, at most `row_limit` of them at a time.
+    pub(super) fn repeated(sql: String, row_limit: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
+        Self {
+            row_limit: Some(row_limit),
+            ..Self::new(sql, ANY_COUNT, table, operation)
+        }
+    }
+
     /// Creates a statement that is not attributed to a single row.
     pub(crate) fn new(sql: String, expected: u64, table: &Arc<GroupTable>, operation: &'static str) -> Self {
         Self {
@@ -120,6 +130,7 @@ impl CheckedStatement {
             operation,
             key: None,
             empty_enums: 0,
+            row_limit: None,
             cascade: None,
         }
     }
@@ -484,6 +495,7 @@ impl TableSql {
                     operation: form.operation,
                     key,
                     empty_enums,
+                    row_limit: None,
                     cascade: None,
                 });
                 *in_statement = 0;

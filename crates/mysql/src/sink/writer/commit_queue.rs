@@ -32,7 +32,7 @@ use crate::sink::owner::Owner;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure, row_event_tables};
 use crate::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::sink::rows::statement::CheckedStatement;
-use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables};
+use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables, group_statements};
 use crate::sink::writer::TransactionWriter;
 
 /// Time between two samples of the target's load.
@@ -488,7 +488,8 @@ impl QueuedTransaction {
                 if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
                     return Err(GroupFailure::NEEDS_REPLAY);
                 }
-                let statements = self.statements(session, early).map_err(GroupFailure::Other)?;
+                let statements = self.statements(session, &early).map_err(GroupFailure::Other)?;
+                drop(early);
                 locked.extend(row_event_tables(&statements).cloned());
                 session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
             }
@@ -498,7 +499,7 @@ impl QueuedTransaction {
             },
         };
         let load_outcome = session.rollback_on_error(executed).await?;
-        let late = self.statements(session, late).map_err(GroupFailure::Other);
+        let late = self.statements(session, &late).map_err(GroupFailure::Other);
         let late = session.rollback_on_error(late).await?;
         if let Some(predecessor) = &mut self.predecessor
             && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
@@ -515,12 +516,13 @@ impl QueuedTransaction {
         Ok(TransactionOutcome::Committed(load_outcome, began.elapsed()))
     }
 
-    fn statements(&self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, Error> {
-        let mut statements = Vec::new();
-        for effect in effects {
-            let of_table = self.tables[&effect.table].statements(&effect, GROUP_ROWS_MIN, session.limits(), self.check);
-            statements.extend(of_table?);
-        }
-        Ok(statements)
+    fn statements(&self, session: &ApplySession, effects: &[TableEffect]) -> Result<Vec<CheckedStatement>, Error> {
+        group_statements(
+            effects,
+            |id| Ok(&self.tables[&id]),
+            GROUP_ROWS_MIN,
+            session.limits(),
+            self.check,
+        )
     }
 }

@@ -8,20 +8,24 @@ mod child_sql;
 use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
+use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::GroupTable;
 use peer_replication::apply::cascade::{CascadeKeys, CascadeStep, NewValues, RowImpact};
 use peer_replication::diagnostic::{Disposition, Remedy};
+use peer_schema::row::image::PartialRow;
 use peer_schema::row::{Change, Row};
 use peer_schema::table::{SchemaId, TableKind};
 use tracing::{debug, warn};
 
 use self::child_sql::{ChildSql, ROWS_PER_WRITE};
 use crate::error::Error;
+use crate::flavor::Flavor;
 use crate::session::Session;
 use crate::session_settings::strict_mode;
 use crate::sink::rows::generated_zone::set_time_zone;
 use crate::sink::rows::packet::ROWS_TIMEOUT;
+use crate::sink::rows::statement::CheckedStatement;
 use crate::suggested_sql::rename_to_backup;
 
 /// Duplicate value in a unique key.
@@ -30,6 +34,63 @@ const DUPLICATE: u16 = 1062;
 const DEPTH_MAX: usize = 64;
 /// InnoDB does not validate the rows to which it cascades, so a warning in a generated column must not reject them here.
 const LENIENT_MODE: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'";
+
+/// Returns the statements of a cascade that needs no reads and no change of settings, so that they can share packets with other
+/// statements. Returns `None` for any other cascade. There must be at least one change.
+pub(super) fn direct_statements(
+    keys: &CascadeKeys,
+    table: &GroupTable,
+    changes: &[Change],
+    flavor: Flavor,
+) -> Result<Option<Vec<CheckedStatement>>, Error> {
+    let referenced = keys.referenced_columns(changes[0].table());
+    if changes.iter().any(|change| incomplete_image(change, &referenced).is_some()) {
+        return Ok(None);
+    }
+    let parents: Vec<Row> = changes.iter().filter_map(|change| change.rows().next().cloned()).collect();
+    let impact = RowImpact::new(table, &changes[0], &parents[0]).map_err(|error| Error::bad_row(&table.schema.name, error))?;
+    let mut statements = Vec::new();
+    for step in keys.steps(&impact) {
+        let sql = ChildSql::new(step.child(), flavor);
+        let new_values = step.impact().new_values();
+        if !keys.steps(step.impact()).is_empty() || keys.forbidding_kind(&step).is_some() || sql.needs_lenient_mode(new_values) {
+            return Ok(None);
+        }
+        let Some(conditions) = child_conditions(&step, &sql, &impact, &parents)? else {
+            return Ok(None);
+        };
+        for condition in conditions {
+            let write = sql.write(&condition, new_values)?;
+            statements.push(CheckedStatement::repeated(write, ROWS_PER_WRITE, step.child(), "cascade"));
+        }
+    }
+    Ok(Some(statements))
+}
+
+/// Returns the before image of a change if it lacks one of these columns.
+fn incomplete_image<'c>(change: &'c Change, columns: &BTreeSet<usize>) -> Option<&'c PartialRow> {
+    match change.plain() {
+        Change::Partial { before, .. } if !columns.iter().all(|at| before.has(*at)) => Some(before),
+        _ => None,
+    }
+}
+
+/// Returns conditions that together match the rows that a step has yet to change; `None` if the parent lacks a referenced column.
+fn child_conditions(
+    step: &CascadeStep<'_>,
+    sql: &ChildSql<'_>,
+    impact: &RowImpact,
+    parents: &[Row],
+) -> Result<Option<Vec<String>>, Error> {
+    let Some(columns) = step.columns() else { return Ok(None) };
+    let values = parents.iter().filter_map(|row| step.child_values(row, impact).transpose());
+    let values: Vec<_> = values.try_collect().map_err(|error| Error::bad_row(sql.name(), error))?;
+    let conditions = sql.conditions(&columns, &values)?.into_iter();
+    conditions
+        .map(|condition| sql.without_updated_rows(condition, step.impact().new_values()))
+        .try_collect()
+        .map(Some)
+}
 
 /// The cascade of one update, or of several deletes from one table.
 #[derive(Debug)]
@@ -52,8 +113,8 @@ impl<'a> PreparedCascade<'a> {
         let referenced = keys.referenced_columns(changes[0].table());
         let mut parents = Vec::new();
         for change in changes {
-            match change.plain() {
-                Change::Partial { before, .. } if !referenced.iter().all(|at| before.has(*at)) => {
+            match incomplete_image(change, &referenced) {
+                Some(before) => {
                     let sql = ChildSql::new(table, session.flavor());
                     let known = (0..table.schema.columns.len()).filter(|at| before.has(*at)).collect();
                     let condition = sql.row_conditions(std::slice::from_ref(&before.row), &known)?.concat();
@@ -61,7 +122,7 @@ impl<'a> PreparedCascade<'a> {
                     let below = stored.first().unwrap_or(&before.row);
                     parents.push(before.overlay(below, &table.layout).map_err(bad_row)?);
                 }
-                change => parents.extend(change.rows().next().cloned()),
+                None => parents.extend(change.rows().next().cloned()),
             }
         }
         let impact = RowImpact::new(table, &changes[0], &parents[0]).map_err(bad_row)?;
@@ -110,21 +171,16 @@ impl Walk<'_> {
     }
 
     async fn follow(&mut self, step: &CascadeStep<'_>, impact: &RowImpact, parents: &[Row], depth: usize) -> Result<(), Error> {
-        let child = step.child();
-        let sql = ChildSql::new(child, self.session.flavor());
-        let Some(columns) = step.columns() else {
+        let sql = ChildSql::new(step.child(), self.session.flavor());
+        let Some(conditions) = child_conditions(step, &sql, impact, parents)? else {
             if self.session.exists(sql.any_row("TRUE")).await? {
                 return Err(cannot_follow(step, "references a column that its parent table lacks"));
             }
             return Ok(());
         };
-        let values = parents.iter().filter_map(|row| step.child_values(row, impact).transpose());
-        let values = values.collect::<Result<Vec<_>, _>>();
-        let conditions = sql.conditions(&columns, &values.map_err(|error| Error::bad_row(&child.schema.name, error))?)?;
         let new_values = step.impact().new_values();
         let is_last = self.keys.steps(step.impact()).is_empty();
         for condition in conditions {
-            let condition = sql.without_updated_rows(condition, new_values)?;
             if let Some(kind) = self.keys.forbidding_kind(step) {
                 if self.session.exists(sql.any_row(&condition)).await? {
                     return Err(forbidden(step, kind));

@@ -134,6 +134,7 @@ impl TableSql {
             operation,
             key: Some(self.key_text(row)?),
             empty_enums: 0,
+            row_limit: None,
             cascade: None,
         })
     }
