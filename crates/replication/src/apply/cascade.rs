@@ -84,7 +84,7 @@ impl CascadeKeys {
         }
     }
 
-    /// Joins the cascading changes of a table that only changes to unrelated tables separate, so that deletes can share a cascade.
+    /// Moves cascading changes ahead of changes to unrelated tables, so that deletes from one table can share a cascade.
     /// Changes keep their order among tables that are connected by keys.
     pub fn coalesce<'e>(&self, effects: &'e [TableEffect]) -> Vec<Cow<'e, TableEffect>> {
         let mut coalesced: Vec<Cow<'e, TableEffect>> = Vec::new();

@@ -9,7 +9,7 @@
 //! a keyless table, whose rows cannot be distinguished. It is also the case for partial images that the target does not
 //! accept or that cannot be merged (because of a changed key, a partial JSON update or secondary unique keys).
 //!
-//! A change that cascades on the target is a barrier for all tables, because the target must find the same child rows that
+//! A change that cascades on the target ends folding for all tables, because the target must find the same child rows that
 //! the source found.
 
 use std::collections::HashMap;

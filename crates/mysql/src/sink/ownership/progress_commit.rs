@@ -4,6 +4,7 @@
 //! Used by `apply_session`. It fails closed: if the epoch has changed, the fence or progress row is missing, or progress has a
 //! different commit number, the statement fails in any sql_mode and the COMMIT after it is not executed.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use peer_replication::ids::{Epoch, JobId, Seq};
@@ -91,11 +92,12 @@ pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     )
 }
 
-/// Returns a statement that fails unless the number of rows that the previous statement affected compares with `rows` in this way. It
-/// avoids `DO`, because MariaDB ignores errors in a `DO` statement.
-pub(crate) fn guard_statement(operator: char, rows: u64, flavor: Flavor) -> String {
+/// Returns a statement that fails if the previous statement did not affect `expected` rows. It avoids `DO`, because MariaDB
+/// ignores errors in a `DO` statement.
+pub(crate) fn guard_statement(expected: RangeInclusive<u64>, flavor: Flavor) -> String {
+    let (min, max) = expected.into_inner();
     format!(
-        "SET @peer_guard = IF(ROW_COUNT() {operator} {rows}, 1, {})",
+        "SET @peer_guard = IF(ROW_COUNT() BETWEEN {min} AND {max}, 1, {})",
         flavor.failing_expression()
     )
 }

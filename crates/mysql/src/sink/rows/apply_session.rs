@@ -16,7 +16,7 @@ use crate::connector::Database;
 use crate::error::{Error, StartOver};
 use crate::flavor::FAILING_EXPRESSION;
 use crate::schema::inspect;
-use crate::session::Session;
+use crate::session::{CALL_TIMEOUT, Session};
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
 use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
@@ -32,7 +32,7 @@ const PACKET_BYTES: usize = 1 << 20;
 /// Maximum statements per packet. All statements in a packet share one timeout, and each statement on a keyless table scans the
 /// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
 const PACKET_STATEMENTS_MAX: usize = 16;
-/// Pending statements from which those of cascades are sent. It bounds memory, because each change adds one for every child table.
+/// Number of pending statements that triggers a flush. It bounds memory, because a cascade adds a statement for each child table.
 const PENDING_STATEMENTS_MAX: usize = 256;
 /// Rows deleted per step when a table is emptied (guess: a second or two; the call is limited to 60 s).
 const EMPTY_ROWS: u64 = 50_000;
@@ -120,7 +120,7 @@ pub(crate) fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator
     events.map(|statement| &statement.table.schema.name).unique()
 }
 
-/// A statement that has yet to be sent, after the index that a `GroupFailure` reports for it.
+/// A statement that has yet to be sent, paired with the index that a `GroupFailure` reports for it.
 type PendingStatement<'a> = (usize, Cow<'a, CheckedStatement>);
 
 /// The purpose of a statement in a packet.
@@ -330,6 +330,7 @@ impl ApplySession {
     async fn flush(&mut self, pending: &mut Vec<PendingStatement<'_>>) -> Result<(), GroupFailure> {
         let mut done = 0;
         while let Some((at, first)) = pending.get(done) {
+            // `execute_long` cannot repeat a statement.
             if first.sql.len() >= self.packet_bytes_max && first.row_limit.is_none() {
                 self.execute_long(*at, first).await?;
                 done += 1;
@@ -341,12 +342,13 @@ impl ApplySession {
         Ok(())
     }
 
-    /// Sends as many statements as fit in one packet, and returns how many are complete. A guard ends the packet at a statement that
-    /// has reached its row limit, because it must be repeated before any later one runs.
+    /// Sends as many statements as fit in one packet, and returns how many are complete, which may be none. A guard ends the packet at
+    /// a statement that has reached its row limit, because it must be repeated before any later one runs.
     async fn execute_packet(&mut self, pending: &[PendingStatement<'_>]) -> Result<usize, GroupFailure> {
         let (first_at, first) = &pending[0];
         let mut packet = Packet::default();
         let mut roles = Vec::new();
+        let mut timeout = ROWS_TIMEOUT;
         let mut sent = 0;
         for (_, statement) in pending.iter().take(PACKET_STATEMENTS_MAX) {
             let is_alone = needs_own_packet(statement) || needs_own_packet(first);
@@ -356,8 +358,10 @@ impl ApplySession {
             packet.push(&statement.sql);
             roles.push(Role::Row(sent));
             if let Some(limit) = statement.row_limit {
-                packet.push(&guard_statement('<', limit, self.session.flavor()));
+                packet.push(&guard_statement(0..=limit - 1, self.session.flavor()));
                 roles.push(Role::Guard(sent));
+                // Each such statement may change as many rows as a whole group.
+                timeout += CALL_TIMEOUT;
             }
             sent += 1;
         }
@@ -367,7 +371,7 @@ impl ApplySession {
             error,
             found,
         };
-        let (counts, complete) = match packet.run(&mut self.session, "row changes", ROWS_TIMEOUT).await {
+        let (counts, complete) = match packet.run(&mut self.session, "row changes", timeout).await {
             Ok(counts) => (counts, sent),
             Err(PacketError { counts, error }) => match roles.get(counts.len()).copied() {
                 Some(Role::Guard(number)) if is_failed_guard(&error) => (counts, number),
@@ -500,7 +504,10 @@ impl ApplySession {
             roles.push(Role::Row(at));
             let is_folded = folded.is_some() && at + 1 == statements.len();
             if statement.expected != ANY_COUNT && !is_folded {
-                packet.push(&guard_statement('=', statement.expected, self.session.flavor()));
+                packet.push(&guard_statement(
+                    statement.expected..=statement.expected,
+                    self.session.flavor(),
+                ));
                 roles.push(Role::Guard(at));
             }
         }
