@@ -258,3 +258,43 @@ fn row_deleted_by_a_cascade_is_not_resurrected() {
     });
     assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.child"), "0");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
+    let sites = TestCluster::builder("orphaned").site_tables().one_peer().build();
+    sites.on_site(
+        0,
+        &[
+            "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+            "INSERT INTO {}.t VALUES (1, ''), (2, ''), (3, '')",
+        ],
+    );
+    pair(&sites);
+    write_concurrently(
+        &sites,
+        &["DELETE FROM {}.t WHERE id = 1"],
+        &["INSERT INTO {}.child VALUES (2)"],
+    );
+    assert_eq!(sites.settled_row_count("child"), 1);
+
+    write_concurrently(
+        &sites,
+        &["DELETE FROM {}.t WHERE id = 3"],
+        &["INSERT INTO {}.child VALUES (3)"],
+    );
+    if sites.site_text(0, "SELECT VERSION() RLIKE '^9[.][6-9]'") == "1" {
+        // The server logs its cascades, so both sites keep the row.
+        assert_eq!(sites.settled_row_count("child"), 2);
+        return;
+    }
+    let status = sites.await_job_state("1-0", "failed");
+    let fix = status["failure"]["commands"][0].as_array().unwrap();
+    sites.cli(
+        &fix.iter()
+            .map(|word| word.as_str().unwrap())
+            .chain(["--wait"])
+            .collect::<Vec<_>>(),
+    );
+    assert_eq!(sites.settled_row_count("child"), 1);
+}

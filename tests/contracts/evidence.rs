@@ -1,10 +1,14 @@
 //! What a job needs to know before it deletes a row or a column, beyond the single events of the decision table.
 
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+
 use super::cell::is_settled;
 use super::statements::alter_online;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
-use crate::support::wait::has_applied;
+use crate::support::wait::{has_applied, until};
 
 const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT)";
 const SHARDS: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nadd = { shard = { from = \"table\", origin = true } }";
@@ -275,12 +279,110 @@ fn p15_archived_rows_are_removed_only_by_the_operator() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p15_staging_asks_before_it_discards_a_constraint_of_the_target() {
-    let cluster = cluster_with("owncheck", &[TABLE], "");
+fn p15_staging_asks_before_it_discards_a_part_of_the_targets_definition() {
+    for (change, part) in [
+        ("ADD CONSTRAINT own CHECK (n > 0)", "constraint `own`"),
+        ("STATS_SAMPLE_PAGES = 50", "STATS_SAMPLE_PAGES option"),
+        ("DROP PRIMARY KEY, ADD PRIMARY KEY (id, n)", "the primary key"),
+    ] {
+        let cluster = cluster_with("ownpart", &[TABLE], "");
+        cluster.start_job();
+        cluster.on_target(&[&format!("ALTER TABLE {{}}.t {change}")]);
+        alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
+        assert!(cluster.await_failure("PEER1318").to_string().contains(part));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_staging_table_does_not_replace_a_table_that_was_altered_meanwhile() {
+    let cluster = cluster_with("meanwhile", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], "");
     cluster.start_job();
-    cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT own CHECK (n > 0)"]);
+    let reader = cluster.read_on_target("t");
     alter_online(&cluster, "t", "MODIFY id INT UNSIGNED NOT NULL");
-    assert!(cluster.await_failure("PEER1318").to_string().contains("constraint `own`"));
+    await_statement(&cluster, "RENAME TABLE");
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    drop(reader);
+    cluster.on_target(&["ALTER TABLE {}.t ADD note INT DEFAULT 7"]);
+    cluster.job_command("resume");
+    assert!(cluster.await_failure("PEER1315").to_string().contains("RENAME TABLE"));
+    assert_eq!(cluster.target_number("SELECT note FROM {}.t"), 7);
+    cluster.on_target(&["RENAME TABLE {}.t TO {}.kept"]);
+    cluster.job_command("restart");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b', 1)"]);
+    assert_rows(&cluster, "1a,2b");
+}
+
+/// Waits until the target has been running a statement on `t` that begins with `prefix` for a second.
+fn await_statement(cluster: &TestCluster, prefix: &str) {
+    let running = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND time > 1 AND info LIKE '{prefix}%`{{}}`.`t`%'"
+    );
+    until("the job waits for a lock", Duration::from_secs(60), || {
+        (cluster.target_number(&running) > 0).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_truncate_keeps_a_foreign_row_that_is_not_committed_yet() {
+    let cluster = cluster_with(
+        "uncommitted",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+        "where = \"n = 1\"",
+    );
+    cluster.start_job();
+    let mut writer = cluster.runtime.block_on(servers().target.conn());
+    let mut write = |sql| cluster.runtime.block_on(writer.query_drop(cluster.expand(sql))).unwrap();
+    write("BEGIN; INSERT INTO {}.t VALUES (9, 'z', 9)");
+    cluster.on_source(&["TRUNCATE {}.t"]);
+    await_statement(&cluster, "");
+    write("COMMIT");
+    cluster.runtime.block_on(writer.disconnect()).unwrap();
+    assert_rows(&cluster, "9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_manual_swap_asks_before_it_drops_what_only_the_target_has() {
+    for (rule, lost) in [("on_delete = \"skip\"", "the archived rows"), ("", "column `note`")] {
+        let cluster = cluster_with("swapped", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)"], rule);
+        cluster.start_job();
+        cluster.on_target(&["ALTER TABLE {}.t ADD note INT DEFAULT 7"]);
+        cluster.on_source(&[
+            "DELETE FROM {}.t WHERE id = 1",
+            "CREATE TABLE {}.next LIKE {}.t",
+            "INSERT INTO {}.next SELECT * FROM {}.t",
+            "RENAME TABLE {}.t TO {}.former, {}.next TO {}.t",
+            "DROP TABLE {}.former",
+        ]);
+        assert!(cluster.await_failure("PEER1318").to_string().contains(lost));
+        assert_eq!(cluster.target_number("SELECT MAX(note) FROM {}.former"), 7);
+        cluster.run_suggested_commands();
+        assert_rows(&cluster, "2b");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_stream_does_not_change_a_foreign_row_that_the_resync_has_not_reached() {
+    let mut cluster = cluster_with(
+        "unreached",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 60)"],
+        "where = \"n < 50\"",
+    );
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'z', 1000)"]);
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2"]);
+    set_rule(&mut cluster, "where = \"n < 100\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1315");
+    assert_eq!(cluster.target_number("SELECT n FROM {}.t WHERE id = 2"), 1000);
+    cluster.on_target(&["UPDATE {}.t SET id = 9 WHERE id = 2"]);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,9z");
 }
 
 #[test]

@@ -156,6 +156,7 @@ async fn run_as_owner<S: Sink>(
         meter.conflicts(sink.conflicts());
         last_commit = Some((sink.server_id().to_owned(), sink.progress().seq));
         let request = args.request_that_skips(&error, sink.progress());
+        let is_recovering = sink.progress().is_fresh() && args.committed_before.is_some();
         match error.disposition() {
             Disposition::Fatal if request > skipping_request => {
                 warn!(job = %args.request.job, %error, "the backlog cannot be applied, so the resynchronization skips the rest of it");
@@ -183,8 +184,21 @@ async fn run_as_owner<S: Sink>(
             // The statement failed because the meta schema is gone.
             return Err(lost_progress(&applied).into());
         }
-        return Err(error);
+        return Err(if is_recovering { during_recovery(error) } else { error });
     }
+}
+
+/// Adapts an error that has ended the recovery from a lost position. The permission to recover has expired, so a restart would not help.
+fn during_recovery(error: FlowError) -> FlowError {
+    let fault = error.diagnostic();
+    if error.disposition() != Disposition::Fatal || fault.fix.remedy().is_some() {
+        return error;
+    }
+    Diagnostic {
+        fix: fault.fix.then(Remedy::ResyncKeepingPosition),
+        ..fault
+    }
+    .into()
 }
 
 fn lost_progress(applied: &str) -> Diagnostic {

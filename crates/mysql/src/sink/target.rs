@@ -57,6 +57,7 @@ impl Target {
             owner.set_source(&progress.get().source_uuid);
             let mut tables = TargetTables::new(owner.meta().protected(&mut *owner.control().await?).await?, spec.sink());
             tables.register_all(&mut owner, &progress.get().tables).await?;
+            tables.update_outside_rows(progress.get());
             Ok((progress, tables))
         };
         match opening.await {

@@ -5,17 +5,19 @@
 //! target table while the stream runs, events write to the wrong columns, as on a native replica. If the server rejects events
 //! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use itertools::Itertools;
 use peer_replication::apply::cascade::CascadeKeys;
 use peer_replication::apply::{
     ConflictPolicy, Group, GroupLimits, GroupTables, Grouper, NetEffect, OnConflict, RowCheck, TableEffect,
 };
+use peer_replication::contract::protects_outside_rows;
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::job::{ExistingTable, MysqlSink};
 use peer_replication::scope::ProtectedSchemas;
-use peer_replication::stream::TxnPart;
+use peer_replication::stream::{Progress, TxnPart};
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, RowHistory, SchemaId, TableKind, TableSchema};
@@ -27,8 +29,9 @@ use crate::schema::inspect::{self, TABLES_PER_BATCH, UniqueIndexNames};
 use crate::sink::owner::Owner;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::rows::row_events::{RowEvents, is_row_event};
-use crate::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
+use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 use crate::sink::tables::triggers;
+use crate::source::chunks::chunk_reader::filter_sql;
 
 /// Minimum number of rows that a table must have in a group for row events to be used. Fewer rows are sent as SQL, because SQL
 /// can share a packet with the COMMIT and row events cannot.
@@ -55,6 +58,9 @@ pub(crate) struct TargetTable {
     pub kind: TableKind,
     /// The keys of all tables of the job.
     pub cascade_keys: Arc<CascadeKeys>,
+    /// While the table is resynchronized: the condition for the rows outside its boundary. The source may change a row that the
+    /// target does not have yet, and whose key belongs to one of those.
+    pub outside_rows: Option<Arc<str>>,
 }
 
 impl TargetTable {
@@ -119,6 +125,23 @@ impl TargetTable {
             statements.extend(zone.comparisons(&self.sql, effect, limits)?);
         }
         Ok(statements)
+    }
+
+    /// Returns statements that fail if the effect would update or delete one of `outside_rows`.
+    fn boundary_checks(&self, effect: &TableEffect) -> Result<Vec<CheckedStatement>, Error> {
+        let Some(outside) = &self.outside_rows else {
+            return Ok(Vec::new());
+        };
+        let updated = effect.updates.iter().map(|(before, _)| before);
+        let partial = effect.partials.iter().map(|(before, _)| &before.row);
+        let ordered = effect.in_order.iter().filter_map(|change| change.images().0);
+        let rows = effect.deletes.iter().chain(updated).chain(partial).chain(ordered);
+        let keys: Vec<String> = rows.map(|row| self.sql.key_condition(row)).collect::<Result<_, _>>()?;
+        let check = |keys: &[String]| {
+            self.sql
+                .forbid(&[format!("({}) AND {outside}", keys.join(" OR "))], "boundary check")
+        };
+        Ok(keys.chunks(DISJUNCTS_MAX).map(check).collect())
     }
 
     fn benefits_from_events(&self, effect: &TableEffect, rows_min: usize) -> Result<bool, Error> {
@@ -198,6 +221,10 @@ impl TargetTables {
         &self.existing_rows
     }
 
+    pub(crate) fn drops_triggers(&self) -> bool {
+        self.drops_triggers
+    }
+
     pub(crate) fn on_ddl(&self) -> &DdlPolicy {
         &self.on_ddl
     }
@@ -260,6 +287,34 @@ impl TargetTables {
         Ok(())
     }
 
+    /// Sets `TargetTable::outside_rows`. Call it after tables have been registered, and after a resynchronization has ended.
+    pub(crate) fn update_outside_rows(&mut self, progress: &Progress) {
+        let stale: HashSet<&TableName> = progress
+            .copy
+            .iter()
+            .filter(|row| row.is_resyncing())
+            .map(|row| &row.table)
+            .collect();
+        let protecting = progress
+            .tables
+            .iter()
+            .filter(|table| stale.contains(&table.name) && table.key.is_some() && protects_outside_rows(table));
+        let mut conditions = HashMap::new();
+        for target in protecting.map(TableSchema::target_name).unique() {
+            // The changes of all shards are folded together.
+            let shards = progress.tables.iter().filter(|table| table.target_name() == target);
+            let inside = shards.map(|shard| filter_sql(&shard.owned_part(shard.contract().widest_boundary().as_deref())));
+            // An earlier rule may use a column that the table no longer has, in which case every row is examined.
+            let inside = inside
+                .map(|condition| condition.unwrap_or_else(|_| "FALSE".into()))
+                .join(") OR (");
+            conditions.insert(target, Arc::from(format!("(({inside})) IS NOT TRUE")));
+        }
+        for table in self.tables.iter_mut().flatten() {
+            table.outside_rows = conditions.get(table.sql.name()).cloned();
+        }
+    }
+
     /// Registers a table for the groups that follow.
     pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
@@ -301,6 +356,7 @@ impl TargetTables {
             is_loadable: true,
             kind,
             cascade_keys: Arc::default(),
+            outside_rows: None,
         });
         Ok(())
     }
@@ -498,7 +554,9 @@ pub(crate) fn group_statements<'a>(
     let Some(first) = effects.first() else { return Ok(Vec::new()) };
     let mut statements = Vec::new();
     for effect in table(first.table)?.cascade_keys.coalesce(effects) {
-        statements.extend(table(effect.table)?.statements(&effect, rows_min, limits, check)?);
+        let table = table(effect.table)?;
+        statements.extend(table.boundary_checks(&effect)?);
+        statements.extend(table.statements(&effect, rows_min, limits, check)?);
     }
     Ok(statements)
 }

@@ -112,6 +112,14 @@ impl CascadeKeys {
         (Tenancy::exclusive(kind).decide(TableEvent::Cascade) != Reaction::Apply).then_some(kind)
     }
 
+    /// Returns the cascading keys of a table that can be followed, each with the table that holds its parent rows.
+    pub fn parents(&self, child: SchemaId) -> impl Iterator<Item = (&ForeignKey, &TableName)> {
+        let references = self.by_parent.values().flatten();
+        references
+            .filter(move |reference| reference.child_id == child && !reference.columns.is_empty())
+            .map(|reference| (&reference.key, &reference.parent.schema.name))
+    }
+
     fn references(&self, parent: SchemaId) -> &[Reference] {
         self.by_parent.get(&parent).map_or(&[], Vec::as_slice)
     }

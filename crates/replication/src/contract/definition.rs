@@ -11,6 +11,7 @@ use peer_schema::table::compatibility::{can_store, column_difference, keep_wider
 use peer_schema::table::{Column, TableKind};
 
 use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
+use crate::scope::is_helper_table;
 
 /// Another source table of the same target table.
 #[derive(Clone, Debug)]
@@ -396,9 +397,12 @@ impl<'a> Reconciliation<'a> {
         let restores = self.intent.is_none() && self.tenancy.is_replica();
         let has_key = |table: &TableDefinition, key: &ForeignKey| table.foreign_keys.iter().any(|own| own.is_equivalent(key));
         let has_key_name = |table: &TableDefinition, key: &ForeignKey| table.foreign_keys.iter().any(|own| own.name == key.name);
-        table
-            .foreign_keys
-            .retain(|own| has_key(self.wanted, own) || !has_key(recorded, own) && !has_key_name(recorded, own));
+        // During an online schema change of the parent, the job's key refers to the tool's table, and the record of that may be lost.
+        let is_leftover = |key: &ForeignKey| {
+            is_helper_table(&key.parent.table) && self.wanted.foreign_keys.iter().any(|new| new.columns == key.columns)
+        };
+        let is_owned = |key: &ForeignKey| has_key(recorded, key) || has_key_name(recorded, key) || is_leftover(key);
+        table.foreign_keys.retain(|own| has_key(self.wanted, own) || !is_owned(own));
         for new in &self.wanted.foreign_keys {
             if (restores || !has_key(recorded, new)) && !has_key(table, new) && self.all_shards(|shard| has_key(shard, new)) {
                 table.foreign_keys.push(new.clone());

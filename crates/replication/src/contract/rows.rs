@@ -193,6 +193,10 @@ impl ForeignParts {
             .checks
             .iter()
             .filter(|check| given.iter().all(|given| matching_check(check, &given.checks).is_none()));
+        let option = current
+            .options
+            .iter()
+            .find(|(name, value)| given.iter().all(|given| given.options.get(name) != Some(value)));
         let mut constraints = keys.map(|key| &key.name).chain(checks.map(|check| &check.name));
 
         Self {
@@ -201,6 +205,7 @@ impl ForeignParts {
                 .map(|name| format!("column `{name}`"))
                 .or(constraints.next().map(|name| format!("constraint `{name}`")))
                 .or(indexes.first().map(|name| format!("index `{name}`")))
+                .or(option.map(|(name, _)| format!("the {name} option")))
                 .or(is_partitioned.then(|| "the partitioning".into())),
             indexes,
             columns,

@@ -47,6 +47,11 @@ impl Default for DdlPolicy {
 }
 
 impl DdlPolicy {
+    /// Whether the setting names this kind, so that its action is the operator's choice and not the default.
+    pub fn lists(&self, kind: DdlKind) -> bool {
+        matches!(self, Self::ByKind(actions) if actions.contains_key(&kind))
+    }
+
     /// Returns the action for a kind of change. `DropColumn` falls back to the action for `AlterTable` unless it has its own.
     pub fn action(&self, kind: DdlKind) -> DdlAction {
         match self {

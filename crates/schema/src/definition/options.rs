@@ -120,6 +120,11 @@ impl Options {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the name and the value of each option.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     pub(crate) fn has_only_comment(&self) -> bool {
         self.0.iter().all(|(name, _)| name == "COMMENT")
     }

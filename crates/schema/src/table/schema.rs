@@ -74,6 +74,9 @@ pub struct TableState {
     /// While the table is staged: the live table's rows that the staging table replaces, as a row filter. `None` for all rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_rows: Option<String>,
+    /// While the table is staged: the hash of the definition that the live table had when the staging table was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_definition: Option<String>,
     /// `None` until a MySQL sink has taken on the table. Read it with `TableSchema::contract`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contract: Option<Box<Contract>>,

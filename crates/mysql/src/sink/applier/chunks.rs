@@ -12,6 +12,7 @@ use crate::sink::applier::pipeline::ApplyPipeline;
 use crate::sink::ddl::staging;
 use crate::sink::resync::comparer::Comparer;
 use crate::sink::rows::chunk_rows;
+use crate::sink::tables::triggers;
 use crate::sink::writer::commit_queue::Work;
 
 /// For a chunk up to this size, a commit of its own would cost more than its rows (an estimate).
@@ -148,10 +149,13 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
         table.state.is_staged = false;
         table.state.foreign_indexes.clear();
         table.state.replaced_rows = None;
+        table.state.replaced_definition = None;
         table.amend_contract(|history| history.former_conditions.clear());
         edit.tables.set(&progress.tables, Some(at), table);
         pipeline.target().close_spare_connections().await?;
+        let drops_triggers = pipeline.target().tables().drops_triggers();
         let owner = pipeline.target().committer().owner();
+        triggers::check(owner, &[staged.target_name().clone()], drops_triggers).await?;
         let meta = owner.meta().clone();
         let mut session = owner.connect_for_schema_change().await?;
         pipeline

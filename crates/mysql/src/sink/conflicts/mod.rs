@@ -1,6 +1,7 @@
 //! Detects and resolves conflicts between a change and the row in the target (docs/guides/conflicts.md).
 
 pub(crate) mod local_writes;
+mod orphans;
 pub(crate) mod resolver;
 mod row_conflict;
 pub(crate) mod row_display;

@@ -17,6 +17,7 @@ use peer_replication::ids::Seq;
 use peer_replication::job::ResolveRequest;
 use peer_replication::stream::{BinlogPosition, CopyRow, ProgressEdit, ResyncStep, TransactionSet, TxnPart};
 use peer_schema::row::Change;
+use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 
 use crate::error::{Error, StartOver};
@@ -25,6 +26,7 @@ use crate::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::sink::conflicts::local_writes::{
     ChangeKind, FollowStart, LocalWrites, key_changes, lock_keys, lock_statements, log_gap_error,
 };
+use crate::sink::conflicts::orphans;
 use crate::sink::conflicts::row_conflict::{RowConflict, RowWriter, StaleWrite};
 use crate::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
@@ -217,11 +219,32 @@ impl<'a> ConflictResolver<'a> {
             .catch_up(&mut *self.committer.owner().control().await?)
             .await
             .map_err(GroupFailure::Other)?;
-        if local.collides(group).await.map_err(GroupFailure::Other)? {
+        if local.collides(group).await.map_err(GroupFailure::Other)? || self.find_orphaned_table(group).await?.is_some() {
             Err(GroupFailure::NEEDS_REPLAY)
         } else {
             Ok(())
         }
+    }
+
+    /// Returns a table in which the group has written a row whose parent a local cascade may have removed. The other site will repeat
+    /// that cascade on the row, whereas this site would keep it. Call it after the group's statements have run.
+    async fn find_orphaned_table(&mut self, group: &Group) -> Result<Option<TableName>, Error> {
+        let acknowledged = group.parts.first().and_then(|part| part.acknowledged.as_deref());
+        let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
+            return Ok(None);
+        };
+        for (id, search) in orphans::searches(group, self.tables)? {
+            if self.committer.committed().resyncing(id).is_some()
+                || !self.committer.session().await?.session().exists(search).await?
+            {
+                continue;
+            }
+            local.catch_up(&mut *self.committer.owner().control().await?).await?;
+            if local.has_change_in_transit(id, ChangeKind::Unlogged, acknowledged).await {
+                return Ok(Some(self.tables.get(id)?.sql.name().clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// Like `Committer::try_commit`, but checks the target's own changes before the COMMIT.
@@ -347,12 +370,18 @@ impl<'a> ConflictResolver<'a> {
                 .set(&progress.get().tables, Some(step.chunk.table.0 as usize), table);
             next.edit = Some(Box::new(edit));
         }
+        let is_done = row.is_done;
         next.copied.push((at, row));
-        if changes.is_empty() {
-            return self.committer.commit(&[], next, 0).await;
+        let seq = if changes.is_empty() {
+            self.committer.commit(&[], next, 0).await?
+        } else {
+            let rows = ReplayedRows::Compared(changes, step.acknowledged.as_ref());
+            self.apply_row_by_row(rows, SourceTransaction::for_copy(), next, 0).await?
+        };
+        if is_done {
+            self.tables.update_outside_rows(self.committer.committed().get());
         }
-        let rows = ReplayedRows::Compared(changes, step.acknowledged.as_ref());
-        self.apply_row_by_row(rows, SourceTransaction::for_copy(), next, 0).await
+        Ok(seq)
     }
 
     /// Writes these changes, except to rows whose local changes are still on their way to the source.
@@ -457,7 +486,10 @@ impl<'a> ConflictResolver<'a> {
                 _ => run.push(change),
             }
         }
-        self.write_batches(&run, conflicts).await
+        self.write_batches(&run, conflicts).await?;
+        self.find_orphaned_table(group)
+            .await?
+            .map_or(Ok(()), |table| Err(orphans::error(&table)))
     }
 
     async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {

@@ -31,6 +31,7 @@ use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::generated_zone::COMPARISON;
 use crate::sink::rows::row_events::is_row_event;
 use crate::sink::rows::statement::{CheckedStatement, TableSql};
+use crate::sink::tables::contracts;
 use crate::sink::target_tables::{PREFER_SQL, TargetTable};
 
 /// Maximum number of conflicting rows that are shown. There can be several, because a row can conflict with a different row on
@@ -220,6 +221,14 @@ impl RowWriter<'_> {
     /// Applies one change to a table that is being resynchronized, whatever the table has under the change's keys
     /// (docs/algorithms/resync.md#changes).
     pub(crate) async fn apply_over_stale(&mut self, change: &Change, displacement: &Displacement) -> Result<StaleWrite, Error> {
+        if let (Some(before), Some(outside), Some(protected)) =
+            (change.images().0, &self.table.outside_rows, &displacement.protected)
+            && self
+                .has_row(&format!("{} AND {outside} AND {protected}", self.sql.key_condition(before)?))
+                .await?
+        {
+            return Err(contracts::taken_keys_error(self.sql.name()));
+        }
         self.apply.session().execute("SAVEPOINT stale").await?;
         let written = self.write_over_stale(change, displacement).await?;
         if written == StaleWrite::Blocked {

@@ -3,8 +3,6 @@
 //! If the change is known to give the same rows, the target runs an `ALTER TABLE` that is printed from the model. Otherwise the table
 //! is also resynchronized, or replaced by a staging table if its key changes. Planning changes nothing.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
     ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, changed_filter, has_key_of, key_event,
@@ -17,7 +15,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::redactable;
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
-use peer_replication::stream::{CopyRow, DdlStep, ExistingRowsAction, key_differs};
+use peer_replication::stream::{CopyRow, DdlKind, DdlStep, ExistingRowsAction, key_differs};
 use peer_schema::definition::compare::{
     DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
 };
@@ -39,7 +37,7 @@ use crate::sink::ddl::mapped;
 use crate::sink::tables::contracts;
 use crate::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::sink::tables::ddl_session::{self, LOSSLESS_MODE};
-use crate::sink::tables::shared::SharedTableWriter;
+use crate::sink::tables::shared::{self, SharedTableWriter};
 
 /// Errors with which a server says that it cannot reach a definition by one `ALTER TABLE`, whatever the rows are. They concern
 /// dependencies between columns, foreign keys and checks, unsupported algorithms, and partition bounds.
@@ -49,8 +47,6 @@ const CANNOT_ALTER: [u16; 18] = [
 
 /// Errors for a value that does not fit its column. Outside strict mode, the source stores such a value of a generated column anyway.
 const VALUE_DOES_NOT_FIT: [u16; 4] = [1264, 1265, 1292, 1406];
-/// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
-const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Alteration {
@@ -320,6 +316,31 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
     })
 }
 
+/// Returns the objection to dropping a table, or the job's rows in it; `None` if that discards only what the source has dropped.
+/// The statement may be the last step of a manual swap, after which the source has lost nothing.
+pub(super) async fn drop_objection(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+    reaction: Reaction,
+) -> Result<Option<Error>, Error> {
+    let is_wanted = matches!(at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) && at.policy.lists(at.ddl.kind);
+    if is_wanted || reaction == Reaction::Mark || table.state.is_staged {
+        return Ok(None);
+    }
+    let Some(current) = inspect::definition(session, table.target_name()).await? else {
+        return Ok(None);
+    };
+    let foreign = ForeignParts::new(table, &current, &[&at.target_definition(table)]);
+    let lost = match foreign.columns.first() {
+        _ if surplus_reaction(table) == Reaction::Skip => "the archived rows".to_owned(),
+        Some(column) if reaction == Reaction::Apply => format!("column `{column}`, which only the target has"),
+        _ => return Ok(None),
+    };
+    let has_rows = shared::has_rows_where(session, table.target_name(), "TRUE").await?;
+    Ok(has_rows.then(|| loss_objection(at, &format!("table {} no longer exists", table.name), &lost)))
+}
+
 /// Describes what a resynchronization in place would overwrite although the target rightly has it; `None` if nothing.
 fn discarded_by_resync(at: &DdlContext, table: &TableSchema) -> Option<&'static str> {
     if skipped_writes(table).is_some() {
@@ -415,28 +436,18 @@ async fn row_count_doubt(
 
 /// Returns the other shards of a merged table. First takes a user lock, so that only one job at a time alters that table. The
 /// lock is held until the session ends, which is after the commit.
-async fn lock_writers(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<Vec<SharedTableWriter>, Error> {
+pub(super) async fn lock_writers(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+) -> Result<Vec<SharedTableWriter>, Error> {
     if matches!(
         table.contract().kind(),
         TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay
     ) {
         return Ok(Vec::new());
     }
-    let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
-    let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
-    let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
-        conn.query_first::<Option<i64>, _>(lock).await
-    });
-    if locking.await?.flatten() != Some(1) {
-        let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
-        let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
-        return Err(Error::waiting(
-            format!("table {}", table.target_name()),
-            format!("another job to finish altering {}{place}", table.target_name()),
-            "one schema change at a time on a merged table",
-            Action::nothing("The job continues when that schema change has finished."),
-        ));
-    }
+    shared::lock_definition(session, table.target_name()).await?;
     at.other_writers(session, &table.name, table.target_name()).await
 }
 
@@ -525,7 +536,16 @@ impl TargetChange {
         if !attempt.is_begun() || *attempt == self.attempt() {
             given.columns.retain(|column| self.before.column(&column.name).is_some());
         }
-        ForeignParts::new(table, &self.current, &[&self.before, &given])
+        let mut foreign = ForeignParts::new(table, &self.current, &[&self.before, &given]);
+        let key = |table: &TableDefinition| {
+            table
+                .row_key()
+                .map(|key| key.columns().map(str::to_lowercase).collect::<Vec<_>>())
+        };
+        if ![None, key(&self.before), key(&self.after)].contains(&key(&self.current)) {
+            foreign.lost_by_staging.get_or_insert_with(|| "the primary key".into());
+        }
+        foreign
     }
 
     /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.

@@ -140,8 +140,9 @@ impl DdlRun {
         Ok(run)
     }
 
-    /// Asks the decision table about each step that acts on a whole table, before any of them runs.
-    async fn decide_steps(&mut self) -> Result<(), Error> {
+    /// Asks the decision table about each step that acts on a whole table, before any of them runs. Returns the first objection.
+    async fn decide_steps(&mut self) -> Result<Option<Error>, Error> {
+        let mut objection = None;
         for step in &self.at.ddl.steps {
             let event = match step {
                 DdlStep::Drop { .. } | DdlStep::Replace { by: None, .. } => TableEvent::DropTable,
@@ -150,15 +151,16 @@ impl DdlRun {
                 _ => continue,
             };
             for table in step.tables().into_iter().filter_map(|name| self.at.outcome.table(name)) {
-                if matches!(
-                    self.at.decide(&mut self.session, table, event).await?,
-                    Reaction::Confine | Reaction::Mark
-                ) {
+                let reaction = self.at.decide(&mut self.session, table, event).await?;
+                if matches!(reaction, Reaction::Confine | Reaction::Mark) {
                     self.plan.confined_tables.insert(table.name.clone());
+                }
+                if event == TableEvent::DropTable && objection.is_none() {
+                    objection = alteration::drop_objection(&mut self.session, &self.at, table, reaction).await?;
                 }
             }
         }
-        Ok(())
+        Ok(objection)
     }
 
     /// Records in the journal that the job is waiting for an operator for these reasons, unless that is already recorded.
@@ -201,8 +203,9 @@ impl DdlRun {
     async fn plan_steps(&mut self) -> Result<(), Error> {
         self.plan.is_renamed = self.renames() && self.attempt.is_begun() && self.marker.is_renamed(&mut self.session).await?;
         self.at.refresh_contracts(&mut self.session).await?;
+        let mut objection = alteration::replacement_objection(&self.at);
         if self.at.mode == DdlMode::Apply && !self.plan.is_renamed {
-            self.decide_steps().await?;
+            objection = self.decide_steps().await?.or(objection);
         }
         let earlier = EarlierAttempts {
             attempt: &self.attempt,
@@ -217,7 +220,6 @@ impl DdlRun {
         }
         let session = &mut self.session;
         let at = &self.at;
-        let mut objection = alteration::replacement_objection(at);
         for step in &at.ddl.steps {
             match step {
                 DdlStep::Execute { .. } | DdlStep::Swap { .. } => {

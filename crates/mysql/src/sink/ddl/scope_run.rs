@@ -14,7 +14,7 @@ use peer_replication::ddl::DdlAction;
 use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::ids::Seq;
 use peer_replication::resync::definition::without_skipped_columns;
-use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ScopeChange};
+use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ProgressEdit, ScopeChange};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{RowProvenance, TableSchema, TableState, TargetRole};
@@ -24,6 +24,7 @@ use tracing::info;
 
 use crate::error::Error;
 use crate::schema::inspect::{self, table_exists};
+use crate::session::Session;
 use crate::session_settings::strict_mode;
 use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::Committer;
@@ -31,7 +32,7 @@ use crate::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::sink::ddl::{foreign_keys, staging};
 use crate::sink::ownership::shared_store;
 use crate::sink::table_manager::TableManager;
-use crate::sink::tables::{contracts, create, ddl_session, triggers};
+use crate::sink::tables::{contracts, create, ddl_session, shared, triggers};
 use crate::sink::target_tables::TargetTables;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
@@ -80,6 +81,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         registry.protected().check_writable(name).map_err(Error::unsuitable_because)?;
     }
     triggers::require_privilege(committer.owner(), &names).await?;
+    let locks = lock_merged_tables(&names, committer).await?;
     let is_restart = change.restart.is_some();
     let mut inside = Vec::new();
     if let Some(restart) = &change.restart {
@@ -144,6 +146,9 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     let mut progress = change.progress_after(before, copy);
     progress.seq = progress.seq.next();
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
+    if let Some(locks) = locks {
+        committer.owner().close_session(locks).await?;
+    }
     for table in &given_up {
         let meta = committer.owner().meta().clone();
         staging::detach(committer.session().await?.session(), &meta, table).await?;
@@ -156,6 +161,23 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         "tables of the job changed"
     );
     Ok(seq)
+}
+
+/// Returns the session that holds the locks on those of `targets` that other jobs write too; `None` if there are none.
+async fn lock_merged_tables(targets: &[TableName], committer: &mut Committer) -> Result<Option<Session>, Error> {
+    let owner = committer.owner();
+    let merged = shared::possibly_shared(&mut *owner.control().await?, owner.meta(), owner.job(), targets).await?;
+    if merged.is_empty() {
+        return Ok(None);
+    }
+    let mut session = owner.connect_for_ddl().await?;
+    // All jobs lock in the same order.
+    for table in BTreeSet::from_iter(merged) {
+        committer
+            .with_heartbeats(shared::lock_definition(&mut session, &table))
+            .await??;
+    }
+    Ok(Some(session))
 }
 
 /// Returns the change without what `on_ddl` skips, and with the recorded state of each table that keeps its target table.
@@ -293,6 +315,9 @@ pub(crate) async fn clear_tables(
                 ..row.clone()
             },
         ));
+        if is_staged {
+            next.edit = Some(Box::new(record_replaced_definition(&row.table, committer).await?));
+        }
         committer.commit_after_clearing(next).await?;
         info!(table = %row.table, how = ?row.old_rows, "the target table is ready for the copy");
         cleared.push(row);
@@ -308,6 +333,17 @@ pub(crate) async fn clear_tables(
         drop_plain_indexes(&remade, committer).await?;
     }
     Ok(())
+}
+
+/// Returns the edit that sets `TableState::replaced_definition` of the source table `name`, whose staging table has just been created.
+async fn record_replaced_definition(name: &TableName, committer: &mut Committer) -> Result<ProgressEdit, Error> {
+    let (owner, progress) = committer.owner_and_progress();
+    let (at, table) = progress.named(name)?;
+    let mut table = table.clone();
+    table.state.replaced_definition = staging::live_hash(&mut *owner.control().await?, &table).await?;
+    let mut edit = ProgressEdit::new(progress.get());
+    edit.tables.set(&progress.get().tables, Some(at), table);
+    Ok(edit)
 }
 
 /// Creates the empty table or staging table that a copy fills.
@@ -327,6 +363,9 @@ async fn recreate(row: &CopyRow, committer: &mut Committer) -> Result<(), Error>
     let session = committer.session().await?.session();
     ddl_session::relax_checks(session).await?;
     let filled = table.on_target();
+    if table.state.is_staged && table_exists(session, &filled.name).await? {
+        staging::require_unaltered(session, &table).await?;
+    }
     create::drop_table(session, &meta, &filled.name).await?;
     foreign_keys::update_referenced_columns(session, &present, table.target_name(), &filled.name).await?;
     if table.state.is_staged {

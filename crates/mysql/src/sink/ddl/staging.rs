@@ -14,9 +14,11 @@ use tracing::warn;
 use crate::error::Error;
 use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
+use crate::sink::ddl::alteration::definition_hash;
 use crate::sink::ddl::foreign_keys;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::{contracts, create, ddl_session};
+use crate::suggested_sql::rename_to_backup;
 
 /// Creates the staging table for `table`, which must not exist. `present` lists the job's tables on the target.
 pub(super) async fn create(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
@@ -70,6 +72,7 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
         contracts::require_replaceable(session, table).await?;
+        require_unaltered(session, table).await?;
         prepare_children(session, live).await?;
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))
@@ -80,6 +83,28 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
         ddl_session::statement(session, &sql, &[live]).await?;
     }
     discard(session, meta, live, &retired).await
+}
+
+/// Returns the hash of the live table's definition; `None` if that table does not exist.
+pub(super) async fn live_hash(session: &mut Session, table: &TableSchema) -> Result<Option<String>, Error> {
+    Ok(inspect::definition(session, table.target_name())
+        .await?
+        .as_ref()
+        .map(definition_hash))
+}
+
+/// Fails if the live table has been altered since its staging table was created.
+pub(super) async fn require_unaltered(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    let hashes = live_hash(session, table).await?.zip(table.state.replaced_definition.as_ref());
+    if hashes.is_none_or(|(found, recorded)| found == *recorded) {
+        return Ok(());
+    }
+    Err(Error::unsuitable(
+        format!("table {} on the target", table.target_name()),
+        "that it was altered while its new copy was filled",
+        "an unchanged definition, because the new copy is about to replace the table",
+        rename_to_backup(table.target_name()),
+    ))
 }
 
 /// Prepares the foreign keys that refer to the live table for the swap. MySQL 8.0 renames a table only if they fit its definition.

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
-use peer_replication::contract::{Reaction, surplus_reaction};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
@@ -226,7 +225,7 @@ impl Steps<'_> {
         };
         match known {
             Some(known) if !is_pending && table_exists(self.session, target).await? => {
-                let others = self.at.other_writers(self.session, &name, known.target_name()).await?;
+                let others = alteration::lock_writers(self.session, self.at, &known).await?;
                 by.table.state = TableState {
                     contract: by.table.state.contract.take(),
                     ..known.state.clone()
@@ -395,11 +394,6 @@ impl Steps<'_> {
             .table(name)
             .filter(|_| self.applies() && !self.plan.is_renamed)
         {
-            if surplus_reaction(table) == Reaction::Skip
-                && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase)
-            {
-                return Err(self.at.stop(table, &[], contracts::set_aside(table, &[])));
-            }
             let target = table.target_name().clone();
             self.at.protected.check_writable(&target).map_err(Error::unsuitable_because)?;
             if self.plan.confined_tables.contains(name) {

@@ -6,6 +6,7 @@
 //! job must declare them with `merge = true`.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
@@ -14,6 +15,7 @@ use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_replication::scope::{RowSubset, may_collide, separate_origins};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
+use peer_schema::stable_hash::hex256;
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
@@ -23,6 +25,9 @@ use crate::session::Session;
 use crate::sink::owner::Owner;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
+
+/// Maximum wait for another job's change to a merged table. The job then reports the wait, and retries.
+const SHARD_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Another source table that is replicated into the same target table.
 #[derive(Debug)]
@@ -141,9 +146,51 @@ pub(crate) async fn writers_of<'a>(
     Ok(writers)
 }
 
+/// Takes the user lock that lets one job at a time change the definition of a merged table. The session must stay open until the
+/// job has recorded its own definition, because the next job derives the table's definition from that record.
+pub(crate) async fn lock_definition(session: &mut Session, target: &TableName) -> Result<(), Error> {
+    let name = quote::text(&hex256(format!("shards\n{target}").to_lowercase().as_bytes())[..60]);
+    let lock = format!("SELECT GET_LOCK({name}, {})", SHARD_LOCK_TIMEOUT.as_secs());
+    let locking = session.with_timeout(2 * SHARD_LOCK_TIMEOUT, "a wait for a user lock", async |conn| {
+        conn.query_first::<Option<i64>, _>(lock).await
+    });
+    if locking.await?.flatten() != Some(1) {
+        let holder = session.first::<Option<u64>>(format!("SELECT IS_USED_LOCK({name})")).await?;
+        let place = holder.flatten().map(|id| format!(" in session {id}")).unwrap_or_default();
+        return Err(Error::waiting(
+            format!("table {target}"),
+            format!("another job to finish altering {target}{place}"),
+            "one schema change at a time on a merged table",
+            Action::nothing("The job continues when that schema change has finished."),
+        ));
+    }
+    Ok(())
+}
+
 /// Searches a table, which may take long.
 pub(crate) async fn has_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
-    let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table));
+    search(
+        session,
+        format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table)),
+    )
+    .await
+}
+
+/// Like `has_rows_where`, but waits for uncommitted rows, as a schema change after the search would. The session must use autocommit.
+pub(super) async fn has_rows_once_committed(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
+    // At this level, the search locks no gaps, and releases the rows that do not match.
+    session.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+    search(
+        session,
+        format!(
+            "SELECT 1 FROM {} WHERE {condition} LIMIT 1 LOCK IN SHARE MODE",
+            quote::table(table)
+        ),
+    )
+    .await
+}
+
+async fn search(session: &mut Session, sql: String) -> Result<bool, Error> {
     let searching = session.with_timeout(STATEMENT_TIMEOUT, "a search for rows", async |conn| {
         conn.query_first::<u8, _>(sql).await
     });
