@@ -283,11 +283,6 @@ fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
         &["DELETE FROM {}.t WHERE id = 3"],
         &["INSERT INTO {}.child VALUES (3)"],
     );
-    if sites.site_text(0, "SELECT VERSION() RLIKE '^9[.][6-9]'") == "1" {
-        // The server logs its cascades, so both sites keep the row.
-        assert_eq!(sites.settled_row_count("child"), 2);
-        return;
-    }
     let status = sites.await_job_state("1-0", "failed");
     let fix = status["failure"]["commands"][0].as_array().unwrap();
     sites.cli(
@@ -296,5 +291,7 @@ fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
             .chain(["--wait"])
             .collect::<Vec<_>>(),
     );
-    assert_eq!(sites.settled_row_count("child"), 1);
+    sites.settle();
+    let [first, second] = [0, 1].map(|site| sites.site_text(site, "SELECT GROUP_CONCAT(id) FROM {}.child"));
+    assert_eq!(first, second);
 }

@@ -512,3 +512,74 @@ fn source_wins_replaces_rows_that_collide_on_any_unique_key_of_the_source() {
     assert_rows(&cluster, "1c,2b");
     assert_eq!(cluster.job_command("conflicts")["total"], 3);
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_no_kind_of_update_resets_a_column_of_the_target() {
+    let setup = [
+        TABLE,
+        "ALTER TABLE {}.t ADD j JSON",
+        "INSERT INTO {}.t VALUES (1, 'a', 1, '[1]'), (2, 'b', 2, '[1234567890123456789]')",
+    ];
+    let mut cluster = cluster_with("ownvalues", &setup, "");
+    cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
+    cluster.start_job();
+    cluster.cli(&["stop", &cluster.job.name, "--fence"]);
+    cluster.on_target(&[
+        "ALTER TABLE {}.t ADD UNIQUE (n), ADD note INT",
+        "INSERT INTO {}.t (id, v) VALUES (3, 'x')",
+        "UPDATE {}.t SET note = id",
+    ]);
+    cluster.job_command("resume");
+    let documents = "SELECT GROUP_CONCAT(j, n ORDER BY id) FROM {}.t";
+    for change in [
+        "INSERT INTO {}.t (id, v) VALUES (3, 'c')",
+        "UPDATE {}.t SET n = n + 10",
+        "UPDATE {}.t SET j = '[1234567890123456790]' WHERE id = 2",
+        "BEGIN; UPDATE {}.t SET j = '[2]' WHERE id = 1; UPDATE {}.t SET j = '[1.0]' WHERE id = 1; COMMIT",
+        "SET binlog_row_image = MINIMAL; UPDATE {}.t SET j = '[1]' WHERE id = 1",
+        "SET binlog_row_image = NOBLOB; UPDATE {}.t SET j = '[5]'",
+    ] {
+        cluster.on_source(&[change]);
+        assert_rows(&cluster, "1a,2b,3c");
+        assert_eq!(
+            cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE note = id"),
+            3,
+            "{change}"
+        );
+        assert_eq!(
+            cluster.text(&servers().target, documents),
+            cluster.text(&cluster.source, documents),
+            "{change}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_automatic_resync_does_not_replace_keyless_rows_with_values_of_the_target() {
+    let setup = ["CREATE TABLE {}.t (id INT, v CHAR(1))", "INSERT INTO {}.t VALUES (1, 'a')"];
+    let mut cluster = cluster_with("keylessnote", &setup, "table = \"t\"\ncolumns = [\"id\"]");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD note INT", "UPDATE {}.t SET note = 7"]);
+    set_rule(&mut cluster, "table = \"t\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.await_failure("PEER1315");
+    assert_eq!(cluster.target_number("SELECT note FROM {}.t"), 7);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_source_wins_displaces_no_row_outside_the_condition() {
+    let mut cluster = cluster_with("winsinside", &[TABLE], "where = \"n = 1\"");
+    cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (1, 'y', 1), (2, 'z', 9)"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', 1)", "INSERT INTO {}.t VALUES (2, 'b', 1)"]);
+    cluster.await_state("paused");
+    cluster.await_rows(servers().target, "1a,2z");
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,2b");
+}

@@ -211,7 +211,8 @@ fn lost_progress(applied: &str) -> Diagnostic {
         "target",
         format!("no saved position, although the job has committed transactions before{last_known}"),
         "the position that the job saved earlier (if the position was not deleted, the target is a different server)",
-        Action::from(Remedy::Resync).note("First make sure that this is the intended server."),
+        Action::from(Remedy::Resync)
+            .note("First check that this is the intended server, and that shared tables have merge = true."),
     )
 }
 

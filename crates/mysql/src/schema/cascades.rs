@@ -6,9 +6,8 @@
 
 use peer_replication::contract::repeats_cascades;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
-use peer_replication::scope::is_helper_table;
 use peer_schema::definition::{ForeignKey, ReferenceAction};
-use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::sql::name::{TableName, has_name, is_helper_table};
 use peer_schema::table::{Cascade, TableSchema};
 
 use crate::error::Error;

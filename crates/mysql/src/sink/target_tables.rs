@@ -103,6 +103,23 @@ impl TargetTable {
         limits: StatementLimits,
         check: RowCheck,
     ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut statements = self.writes(effect, rows_min, limits, check)?;
+        let has_sql_delete = statements
+            .iter()
+            .any(|statement| statement.operation == "delete" && !is_row_event(statement));
+        if self.sql.has_swaps(effect)? || has_sql_delete && self.sql.reinserted_row(effect)?.is_some() {
+            statements.insert(0, self.sql.forbid_foreign_columns());
+        }
+        Ok(statements)
+    }
+
+    fn writes(
+        &self,
+        effect: &TableEffect,
+        rows_min: usize,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
         let Some(events) = &self.events else {
             return self.sql.effect(effect, limits, check);
         };
@@ -299,17 +316,10 @@ impl TargetTables {
             .tables
             .iter()
             .filter(|table| stale.contains(&table.name) && table.key.is_some() && protects_outside_rows(table));
-        let mut conditions = HashMap::new();
-        for target in protecting.map(TableSchema::target_name).unique() {
-            // The changes of all shards are folded together.
-            let shards = progress.tables.iter().filter(|table| table.target_name() == target);
-            let inside = shards.map(|shard| filter_sql(&shard.owned_part(shard.contract().widest_boundary().as_deref())));
-            // An earlier rule may use a column that the table no longer has, in which case every row is examined.
-            let inside = inside
-                .map(|condition| condition.unwrap_or_else(|_| "FALSE".into()))
-                .join(") OR (");
-            conditions.insert(target, Arc::from(format!("(({inside})) IS NOT TRUE")));
-        }
+        let targets = protecting.map(TableSchema::target_name).unique();
+        let conditions: HashMap<_, Arc<str>> = targets
+            .map(|target| (target, outside_rows(&progress.tables, target).into()))
+            .collect();
         for table in self.tables.iter_mut().flatten() {
             table.outside_rows = conditions.get(table.sql.name()).cloned();
         }
@@ -559,6 +569,17 @@ pub(crate) fn group_statements<'a>(
         statements.extend(table.statements(&effect, rows_min, limits, check)?);
     }
     Ok(statements)
+}
+
+/// Returns the condition for the rows of `target` that are outside the boundaries of all of the job's `tables`. A boundary that cannot
+/// be evaluated, because its column is gone, counts as empty.
+pub(crate) fn outside_rows(tables: &[TableSchema], target: &TableName) -> String {
+    let shards = tables.iter().filter(|table| table.target_name() == target);
+    let inside = shards.map(|shard| filter_sql(&shard.owned_part(shard.contract().widest_boundary().as_deref())));
+    let inside = inside
+        .map(|condition| condition.unwrap_or_else(|_| "FALSE".into()))
+        .join(") OR (");
+    format!("(({inside})) IS NOT TRUE")
 }
 
 pub(crate) fn unknown_table(id: SchemaId) -> Error {

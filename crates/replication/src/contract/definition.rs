@@ -6,12 +6,11 @@ use peer_schema::definition::compare::{Likeness, column_likeness, have_same_part
 use peer_schema::definition::{
     ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableChange, TableDefinition,
 };
-use peer_schema::sql::name::{has_name, is_same_name};
+use peer_schema::sql::name::{has_name, is_helper_table, is_same_name};
 use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns};
 use peer_schema::table::{Column, TableKind};
 
 use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
-use crate::scope::is_helper_table;
 
 /// Another source table of the same target table.
 #[derive(Clone, Debug)]

@@ -11,6 +11,6 @@ mod rows;
 pub use decision::{Occupancy, Reaction, TableEvent, Tenancy};
 pub use definition::{ColumnConflict, ExpectedTable, OtherShard, Reconciliation};
 pub use rows::{
-    ForeignParts, changed_filter, has_key_of, key_event, missed_key_event, owned_rows, protects_outside_rows, repeats_cascades,
-    skipped_writes, surplus_reaction,
+    ForeignParts, changed_filter, has_key_of, is_bounded_by_condition, key_event, missed_key_event, owned_rows,
+    protects_outside_rows, repeats_cascades, skipped_writes, surplus_reaction,
 };

@@ -57,14 +57,16 @@ pub fn repeats_cascades(table: &TableSchema) -> bool {
             .all(|(_, role, _)| role != ColumnRole::CommitTime)
 }
 
-/// Whether a resynchronization must stop at a row outside the boundary that has the key of one of the source's rows. In two-way
+/// Whether a row outside the boundary can have the key of one of the source's rows, and yet belong to someone else. In two-way
 /// replication, such a row is a version of the same row.
-pub fn protects_outside_rows(table: &TableSchema) -> bool {
+pub fn is_bounded_by_condition(table: &TableSchema) -> bool {
     let contract = table.contract();
-    contract.boundary().is_some()
-        && contract.target() == TargetRole::Replica
-        && table.transforms().origin_filter().is_none()
-        && table.state.resync_command != Some(ResyncCommand::Explicit)
+    contract.boundary().is_some() && contract.target() == TargetRole::Replica && table.transforms().origin_filter().is_none()
+}
+
+/// Whether a resynchronization must stop at a row outside the boundary that has the key of one of the source's rows.
+pub fn protects_outside_rows(table: &TableSchema) -> bool {
+    is_bounded_by_condition(table) && table.state.resync_command != Some(ResyncCommand::Explicit)
 }
 
 /// Returns the first kind of change that the job skips, and that a resynchronization would apply after all.

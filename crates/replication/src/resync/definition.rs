@@ -4,12 +4,11 @@
 
 use peer_schema::definition::compare::{Likeness, index_likeness};
 use peer_schema::definition::{Index, TableDefinition};
-use peer_schema::sql::name::has_name;
+use peer_schema::sql::name::{has_name, is_helper_table};
 use peer_schema::table::{Column, TableSchema};
 
 use crate::ddl::policy::{DdlAction, DdlPolicy};
 use crate::diagnostic::Diagnostic;
-use crate::scope::online_tool::is_helper_table;
 use crate::scope::{TableSelector, with_map};
 use crate::stream::DdlKind;
 

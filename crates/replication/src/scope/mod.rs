@@ -24,7 +24,7 @@ pub use job_scope::{ALL_TABLES, JobScope, LOST_PROGRESS, NEW_POSITION, RestartPe
 pub use limits::TableLimits;
 pub use masking::MaskKeys;
 pub use name_regex::NameRegex;
-pub use online_tool::{is_helper_table, is_tool_trigger};
+pub use online_tool::is_tool_trigger;
 pub use pattern::{NamePattern, Renaming, TablePattern};
 pub use projection::{Projection, ProjectionError};
 pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema, trial_schema};

@@ -3,15 +3,6 @@
 //! Used by `scope::selection`: a rule with a pattern does not select these tables. The job handles the change when the
 //! tool performs its final rename.
 
-/// Whether the name is that of a helper table: gh-ost's `_t_gho`, `_t_ghc`, `_t_ghk` or `_t_del`, or pt-online-schema-change's `_t_new` or
-/// `_t_old`. The latter tool prepends more underscores if a name is taken. Source: the tools' documentation.
-pub fn is_helper_table(table: &str) -> bool {
-    let endings = ["_gho", "_ghc", "_ghk", "_del", "_new", "_old"];
-    let base = endings.iter().find_map(|ending| table.strip_suffix(ending));
-    base.and_then(|base| base.strip_prefix('_'))
-        .is_some_and(|base| !base.trim_start_matches('_').is_empty())
-}
-
 /// Whether the name is that of a trigger with which pt-online-schema-change copies writes into its new table.
 pub fn is_tool_trigger(trigger: &str) -> bool {
     trigger.starts_with("pt_osc_")
@@ -25,6 +16,8 @@ pub(crate) fn originals(ghost: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
+    use peer_schema::sql::name::is_helper_table;
+
     use super::*;
 
     #[test]

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::LazyLock;
 
-use peer_schema::sql::name::TableName;
+use peer_schema::sql::name::{TableName, is_helper_table};
 use peer_schema::table::{Mask, RowKind, combined_masks};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,6 @@ use crate::diagnostic::{Action, Diagnostic, Diagnostics};
 use crate::scope::fan_in::collisions;
 use crate::scope::matcher::Matcher;
 use crate::scope::name_regex::NameRegex;
-use crate::scope::online_tool::is_helper_table;
 use crate::scope::pattern::{NamePattern, TablePattern};
 use crate::scope::rule::{SelectedTable, TableRule};
 

@@ -52,3 +52,12 @@ pub fn is_same_name(left: &str, right: &str) -> bool {
 pub fn has_name(names: &[String], name: &str) -> bool {
     names.iter().any(|other| is_same_name(other, name))
 }
+
+/// Whether the name is that of a helper table: gh-ost's `_t_gho`, `_t_ghc`, `_t_ghk` or `_t_del`, or pt-online-schema-change's `_t_new` or
+/// `_t_old`. The latter tool prepends more underscores if a name is taken. Source: the tools' documentation.
+pub fn is_helper_table(table: &str) -> bool {
+    let endings = ["_gho", "_ghc", "_ghk", "_del", "_new", "_old"];
+    let base = endings.iter().find_map(|ending| table.strip_suffix(ending));
+    base.and_then(|base| base.strip_prefix('_'))
+        .is_some_and(|base| !base.trim_start_matches('_').is_empty())
+}

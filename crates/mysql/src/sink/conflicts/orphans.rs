@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
 use crate::sink::target_tables::TargetTables;
 
-/// Returns queries that find those of a group's rows that lack their parent in an unlogged cascading key. They lock the parents that
+/// Returns queries that find those of a group's rows that lack their parent in a cascading key. They lock the parents that
 /// exist, as InnoDB's own check does, so that a later cascade finds the rows.
 pub(super) fn searches(group: &Group, tables: &TargetTables) -> Result<Vec<(SchemaId, String)>, Error> {
     let mut by_table: BTreeMap<SchemaId, Vec<&Change>> = BTreeMap::new();
@@ -26,7 +26,7 @@ pub(super) fn searches(group: &Group, tables: &TargetTables) -> Result<Vec<(Sche
     let mut searches = Vec::new();
     for (id, changes) in by_table {
         let child = tables.get(id)?;
-        if !child.sql.table().schema.has_unlogged_cascades() {
+        if child.sql.table().schema.cascades.is_empty() {
             continue;
         }
         for (key, parent) in child.cascade_keys.parents(id) {

@@ -706,8 +706,10 @@ impl<'a> ConflictResolver<'a> {
             .paused
             .iter()
             .any(|(gtid, _)| *gtid == self.state.replayed_gtid);
-        let (owner, session, _) = self.committer.split().await?;
+        let is_ordered = self.order().is_some();
+        let (owner, session, progress) = self.committer.split().await?;
         Ok(RowWriter {
+            bounded_tables: if is_ordered { &[] } else { &progress.get().tables },
             apply: session,
             owner,
             table: self.tables.get(table)?,

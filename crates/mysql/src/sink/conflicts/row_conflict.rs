@@ -12,12 +12,13 @@ use peer_replication::apply::concurrent::{KeyChange, Resolution};
 use peer_replication::apply::{
     ConflictKind, ConflictPolicy, GroupTables, NetEffect, OnConflict, RowCheck, RowDisplay, SourceChange, TableEffect,
 };
+use peer_replication::contract::is_bounded_by_condition;
 use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_schema::quote;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, SchemaId, TableKind};
+use peer_schema::table::{Column, SchemaId, TableKind, TableSchema};
 use tracing::warn;
 
 use crate::canonical::{self, RowEncoder};
@@ -32,7 +33,7 @@ use crate::sink::rows::generated_zone::COMPARISON;
 use crate::sink::rows::row_events::is_row_event;
 use crate::sink::rows::statement::{CheckedStatement, TableSql};
 use crate::sink::tables::contracts;
-use crate::sink::target_tables::{PREFER_SQL, TargetTable};
+use crate::sink::target_tables::{PREFER_SQL, TargetTable, outside_rows};
 
 /// Maximum number of conflicting rows that are shown. There can be several, because a row can conflict with a different row on
 /// each unique key.
@@ -124,6 +125,8 @@ pub(crate) struct RowWriter<'a> {
     pub policy: ConflictPolicy,
     /// The job has paused at this transaction before, so an operator may have applied the change by hand.
     pub has_paused: bool,
+    /// The job's tables, whose boundaries the policy must respect. Empty if an operator has chosen the policy for this transaction.
+    pub bounded_tables: &'a [TableSchema],
 }
 
 struct UniqueKeySearch {
@@ -183,6 +186,11 @@ impl RowWriter<'_> {
             {
                 // The source may have both rows, so neither may displace the other.
                 conflict.foreign_index = Some(index);
+                conflict.resolution.outcome = OnConflict::Pause;
+            }
+            if conflict.resolution.outcome == OnConflict::SourceWins
+                && self.collides_outside_boundary(change.table(), &blocking).await?
+            {
                 conflict.resolution.outcome = OnConflict::Pause;
             }
             self.force_change(change, &blocking).await?;
@@ -338,8 +346,34 @@ impl RowWriter<'_> {
                 self.run(self.sql.effect(effect, limits, check)?).await
             }
             Err(error) => self.retry_as_event(error, effect, check).await,
+            Ok(Attempt::WrongCount) => self.retry_in_place(effect, check).await,
             outcome => outcome,
         }
+    }
+
+    /// Repeats an attempt without deleting its row, because it may have failed at a column that only the target has.
+    async fn retry_in_place(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
+        let Some(change) = self.sql.reinserted_row(effect)? else {
+            return Ok(Attempt::WrongCount);
+        };
+        let attempt = self.run(self.sql.update_in_place(&change, check)?).await?;
+        if let (Attempt::Applied, Some(after)) = (attempt, change.images().1) {
+            self.store_json(after, after).await?;
+        }
+        Ok(attempt)
+    }
+
+    /// Completes an `UPDATE` in which the server may have seen no change. See `TableSql::store_json`.
+    async fn store_json(&mut self, keyed: &Row, after: &Row) -> Result<(), Error> {
+        if self.sql.has_comparable_json()
+            && let Some(current) = inspect::definition(self.apply.session(), self.sql.name()).await?
+        {
+            self.apply
+                .session()
+                .execute(self.sql.store_json(&current, keyed, after)?)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Writes an effect with row events, as the copy does, if SQL has refused one of its values. Otherwise returns `error`.
@@ -683,9 +717,10 @@ impl RowWriter<'_> {
         }
         self.delete_duplicates(blocking).await?;
         // An unexpected affected-row count is accepted, because the row may already hold the new values.
-        match self.write(change.clone()).await? {
-            Attempt::Applied | Attempt::WrongCount => Ok(()),
-            Attempt::Duplicate | Attempt::WrongZone => Err(self.overwrite_failed()),
+        match (self.write(change.clone()).await?, before.zip(after)) {
+            (Attempt::WrongCount, Some((before, after))) => self.store_json(before, after).await,
+            (Attempt::Applied | Attempt::WrongCount, _) => Ok(()),
+            (Attempt::Duplicate | Attempt::WrongZone, _) => Err(self.overwrite_failed()),
         }
     }
 
@@ -703,15 +738,18 @@ impl RowWriter<'_> {
         after: Option<&Row>,
         blocking: &BlockingRows,
     ) -> Result<(), Error> {
+        let surviving = before
+            .filter(|_| blocking.own.is_some())
+            .or(after.filter(|_| blocking.is_key_taken));
+        if let Some((old, after)) = surviving.zip(after)
+            && self.force_in_place(table, old, after, blocking).await?
+        {
+            return Ok(());
+        }
         // In a keyless table, the clashing rows may include the old row itself. They are therefore deleted only after the old row
         // has been deleted.
         if self.has_key() {
             self.delete_duplicates(blocking).await?;
-        }
-        if let (Some(before), Some(after), Some(_)) = (before, after, &blocking.own)
-            && self.overwrite(table, before, after).await?
-        {
-            return Ok(());
         }
         if let Some(before) = before.filter(|_| blocking.own.is_some() || !self.has_key()).cloned() {
             self.write(Change::Delete { table, before }).await?;
@@ -744,6 +782,30 @@ impl RowWriter<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// Gives the row with the key of `old` the values of `after`, and keeps its other columns. Returns false if that is not possible.
+    async fn force_in_place(&mut self, table: SchemaId, old: &Row, after: &Row, blocking: &BlockingRows) -> Result<bool, Error> {
+        let key = self.sql.key_condition(old)?;
+        if let Some(duplicates) = &blocking.duplicate_condition {
+            self.delete_where(&format!("{duplicates} AND NOT {key}")).await?;
+        }
+        if self.overwrite(table, old, after).await? {
+            return Ok(true);
+        }
+        self.store_json(old, after).await?;
+        self.matches_any(&key, true, &[Some(after.clone())]).await
+    }
+
+    /// Whether one of the conflicting rows is outside the job's `where`.
+    async fn collides_outside_boundary(&mut self, id: SchemaId, blocking: &BlockingRows) -> Result<bool, Error> {
+        let has_condition = self.bounded_tables.get(id.0 as usize).is_some_and(is_bounded_by_condition);
+        let Some(duplicates) = blocking.duplicate_condition.as_ref().filter(|_| has_condition) else {
+            return Ok(false);
+        };
+        let target = self.bounded_tables[id.0 as usize].target_name();
+        self.has_row(&format!("{duplicates} AND {}", outside_rows(self.bounded_tables, target)))
+            .await
     }
 
     fn overwrite_failed(&self) -> Error {

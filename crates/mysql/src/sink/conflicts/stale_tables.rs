@@ -12,7 +12,7 @@ use peer_schema::quote;
 use peer_schema::row::Key;
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::overflow_condition;
-use peer_schema::table::{Column, SchemaId, TableSchema};
+use peer_schema::table::{Column, ResyncCommand, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -30,6 +30,8 @@ pub(crate) struct StaleTable {
     pub on_surplus: Reaction,
     /// Whether deleting a row and inserting it again would lose values.
     pub has_foreign_columns: bool,
+    /// Whether replacing a differing row would lose such values, because the table has no key, and no operator has asked for that.
+    pub has_irreplaceable_rows: bool,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
     /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
@@ -85,6 +87,11 @@ impl StaleTable {
             })
         };
         let has_foreign_columns = !foreign.columns.iter().all(is_of_shard);
+        let holds_own_values = |name: &str| {
+            current
+                .column(name)
+                .is_some_and(|own| own.generated.is_none() && !own.is_auto_increment)
+        };
         let is_relaxable = |index: &&Index| {
             index.kind == IndexKind::Unique
                 && table.key.as_ref().is_none_or(|key| key.index != index.name)
@@ -105,6 +112,12 @@ impl StaleTable {
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             on_surplus: surplus_reaction(&source),
+            has_irreplaceable_rows: table.key.is_none()
+                && foreign
+                    .columns
+                    .iter()
+                    .any(|name| !is_of_shard(name) && holds_own_values(name))
+                && source.state.resync_command != Some(ResyncCommand::Explicit),
             has_foreign_columns,
             is_ordered: has_same_order(&table, &current),
             table: Arc::new(table),

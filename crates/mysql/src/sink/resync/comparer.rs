@@ -221,6 +221,9 @@ impl Comparer {
                     .await?;
             }
             if !deletes.is_empty() {
+                if stale.has_irreplaceable_rows {
+                    return Err(contracts::irreplaceable_rows_error(&stale.table.name));
+                }
                 target.resolver().require_ownership(table).await?;
                 let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
                 target.resolver().write_compared(step, &deletes, count).await?;

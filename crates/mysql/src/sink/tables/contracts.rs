@@ -321,28 +321,49 @@ pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefiniti
     )
 }
 
+/// Returns the error for a resynchronization that may continue only if an operator asks for it.
+fn confirmation_error(table: &TableName, found: &str, expected: &str, note: &str) -> Error {
+    let fix = Action::from(Remedy::ResyncTable).note(note);
+    Error::refused(
+        Diagnostic::new(
+            ErrorCode::Unsuitable,
+            format!("table {table} on the target"),
+            found,
+            expected,
+            fix,
+        )
+        .with_table(table),
+    )
+}
+
 /// Returns the error for a surplus row in a table whose provenance is unconfirmed.
 pub(crate) fn unconfirmed_rows_error(table: &TableName) -> Error {
-    let diagnostic = Diagnostic::new(
-        ErrorCode::Unsuitable,
-        format!("table {table} on the target"),
+    confirmation_error(
+        table,
         "rows that the source lacks, and that the job has archived or may not have written",
         "only the job's rows, because the table must be resynchronized",
-        Action::from(Remedy::ResyncTable).note("Only merge = true in the table's rule keeps these rows."),
-    );
-    Error::refused(diagnostic.with_table(table))
+        "Only merge = true in the table's rule keeps these rows.",
+    )
+}
+
+/// Returns the error for a differing row in a keyless table that has columns of its own.
+pub(crate) fn irreplaceable_rows_error(table: &TableName) -> Error {
+    confirmation_error(
+        table,
+        "differing rows without a key, whose replacement would discard the columns that only the target has",
+        "a key, by which the rows can be updated in place",
+        "First save the values of those columns.",
+    )
 }
 
 /// Returns the error for a row outside the boundary that has the key of a source row.
 pub(crate) fn taken_keys_error(table: &TableName) -> Error {
-    let diagnostic = Diagnostic::new(
-        ErrorCode::Unsuitable,
-        format!("table {table} on the target"),
+    confirmation_error(
+        table,
         "rows outside the job's `where` that have the keys of source rows",
         "other keys in rows that the job may not have written",
-        Action::from(Remedy::ResyncTable).note("This overwrites those rows. To keep them, first change their keys."),
-    );
-    Error::refused(diagnostic.with_table(table))
+        "To keep those rows, first change their keys.",
+    )
 }
 
 /// Fails if `change` would damage a unique key that only the target has. `current` is the real definition.

@@ -6,14 +6,18 @@
 //! or JSON_ARRAY_INSERT, and JSON_REMOVE. If the target stores JSON as text, they are applied to the before image instead,
 //! because its functions would not produce the text that MySQL prints.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use peer_replication::apply::RowCheck;
+use itertools::Itertools;
+use peer_replication::apply::{RowCheck, TableEffect};
+use peer_schema::definition::TableDefinition;
 use peer_schema::json::diff::{self, JsonOperation};
 use peer_schema::quote;
 use peer_schema::row::image::{JSON_CHANGES, PartialRow};
 use peer_schema::row::{Change, Row, ValueError};
+use peer_schema::sql::name::is_same_name;
 use peer_schema::table::ColumnKind;
 
 use crate::error::Error;
@@ -229,6 +233,106 @@ impl TableSql {
             sql.push(')');
         }
         Ok(())
+    }
+}
+
+/// Keeps the values of columns that only the target has (docs/algorithms/fenced-commit.md#updates).
+///
+/// Some updates are written as a delete and an insert, which would reset such columns. An operator can add one at any time, so those
+/// statements are preceded by a check. If it fails, the changes are applied one by one, in place.
+impl TableSql {
+    /// Whether an effect may swap unique values, so that both SQL and row events delete and reinsert its rows.
+    pub(crate) fn has_swaps(&self, effect: &TableEffect) -> Result<bool, Error> {
+        Ok(matches!(self.without_swaps(effect)?, Cow::Owned(_)))
+    }
+
+    /// Returns the first update of an effect that SQL writes as a delete and an insert, because the server might see no change.
+    pub(crate) fn reinserted_row(&self, effect: &TableEffect) -> Result<Option<Change>, Error> {
+        let table = effect.table;
+        let ordered = effect.in_order.iter().filter_map(|change| match change.plain() {
+            Change::Update { before, after, .. } => Some((before, after)),
+            _ => None,
+        });
+        for (before, after) in effect.updates.iter().map(|(before, after)| (before, after)).chain(ordered) {
+            if self.may_look_unchanged(before, after)? {
+                return Ok(Some(Change::Update {
+                    table,
+                    before: before.clone(),
+                    after: after.clone(),
+                }));
+            }
+        }
+        let mut partials = effect.partials.iter();
+        let whole = partials.find(|(_, after)| {
+            after
+                .as_ref()
+                .is_some_and(|after| (0..self.quoted.len()).all(|at| after.has(at)))
+        });
+        Ok(whole.cloned().map(|(before, after)| Change::Partial { table, before, after }))
+    }
+
+    /// Returns a statement that fails its row count check if the table has more columns than the job knows.
+    pub(crate) fn forbid_foreign_columns(&self) -> CheckedStatement {
+        let sql = format!(
+            "SELECT COUNT(*) INTO @peer_rows FROM information_schema.columns WHERE {} HAVING COUNT(*) <= {}",
+            quote::table_condition(self.name()),
+            self.quoted.len()
+        );
+        CheckedStatement::new(sql, 1, &self.table, "column check")
+    }
+
+    /// Returns the statements that apply a result of `reinserted_row` with an `UPDATE`. `store_json` must follow.
+    pub(crate) fn update_in_place(&self, change: &Change, check: RowCheck) -> Result<Vec<CheckedStatement>, Error> {
+        let mut updates = Vec::new();
+        let row = match change {
+            Change::Update { before, after, .. } => {
+                updates.push(self.overwrite(before, after, check)?);
+                self.row_condition(before, check)?
+            }
+            Change::Partial { before, after, .. } => {
+                self.partial(before, after.as_ref(), check, &mut updates)?;
+                self.image_condition(before, check)?
+            }
+            _ => unreachable!("only updates are reinserted"),
+        };
+        if self.table.schema.key.is_none() {
+            return Ok(updates);
+        }
+        let uncounted = updates.into_iter().map(|update| CheckedStatement {
+            expected: ANY_COUNT,
+            ..update
+        });
+        Ok([self.require(&[row], "lock")].into_iter().chain(uncounted).collect())
+    }
+
+    /// Whether the table can have a value that `store_json` must write.
+    pub(crate) fn has_comparable_json(&self) -> bool {
+        self.has_json && self.flavor.has_json_type() && self.table.schema.key.is_some()
+    }
+
+    /// Returns the statement that stores the JSON documents of `after` in the row with the key of `keyed`, even if the server
+    /// considers them equal to the old ones. `current` is the table's real definition.
+    pub(crate) fn store_json(&self, current: &TableDefinition, keyed: &Row, after: &Row) -> Result<String, Error> {
+        let values = self.split(after)?;
+        let is_document =
+            |at: &usize| self.table.layout.is_json(*at) && values[*at].is_some_and(|raw| raw.first() != Some(&JSON_CHANGES));
+        let names = current
+            .columns
+            .iter()
+            .filter(|column| column.generated.is_none())
+            .map(|column| &column.name);
+        let value = |name: &String| {
+            let at = self.table.schema.columns.iter().position(|own| is_same_name(&own.name, name));
+            at.filter(is_document)
+                .map_or_else(|| Ok(quote::identifier(name)), |at| self.tuple(after, &[at]))
+        };
+        Ok(format!(
+            "REPLACE INTO {table} ({}) SELECT {} FROM {table} WHERE {}",
+            names.clone().map(|name| quote::identifier(name)).join(","),
+            names.map(value).collect::<Result<Vec<_>, _>>()?.join(","),
+            self.key_condition(keyed)?,
+            table = self.name,
+        ))
     }
 }
 
