@@ -345,7 +345,11 @@ fn p15_truncate_keeps_a_foreign_row_that_is_not_committed_yet() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p15_manual_swap_asks_before_it_drops_what_only_the_target_has() {
-    for (rule, lost) in [("on_delete = \"skip\"", "the archived rows"), ("", "column `note`")] {
+    for (rule, lost) in [
+        ("on_delete = \"skip\"", "the archived rows"),
+        ("", "column `note`"),
+        ("add = { site = { value = 1, origin = true } }", "column `note`"),
+    ] {
         let cluster = cluster_with("swapped", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)"], rule);
         cluster.start_job();
         cluster.on_target(&["ALTER TABLE {}.t ADD note INT DEFAULT 7"]);
@@ -582,4 +586,23 @@ fn p15_source_wins_displaces_no_row_outside_the_condition() {
     cluster.await_rows(servers().target, "1a,2z");
     cluster.run_suggested_commands();
     assert_rows(&cluster, "1a,2b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_columns_that_are_altered_on_the_target_of_a_running_job_get_the_right_values() {
+    for change in ["ADD note INT AFTER v", "MODIFY v CHAR(1) CHARSET utf32"] {
+        let rows: Vec<String> = (1..=100).map(|id| format!("({id}, 'a', {id})")).collect();
+        let cluster = cluster_with(
+            "shifted",
+            &[TABLE, &format!("INSERT INTO {{}}.t VALUES {}", rows.join(","))],
+            "",
+        );
+        cluster.start_job();
+        cluster.on_target(&[&format!("ALTER TABLE {{}}.t {change}")]);
+        cluster.on_source(&["UPDATE {}.t SET v = 'b', n = 0"]);
+        let expected: Vec<String> = (1..=100).map(|id| format!("{id}b")).collect();
+        assert_rows(&cluster, &expected.join(","));
+        assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE n = 0"), 100);
+    }
 }

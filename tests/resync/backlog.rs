@@ -146,6 +146,10 @@ fn p14_archive_keeps_its_backlog_after_a_schema_change_to_a_lost_table() {
     cluster.on_target(&["DROP TABLE {}.t"]);
     cluster.on_source(&["RENAME TABLE {}.t TO {}.renamed", "DROP TABLE {}.fresh"]);
     cluster.run_suggested_commands();
+    cluster.await_status("the job asks before it drops the archive", |status| {
+        status["failure"].to_string().contains("the archived rows")
+    });
+    cluster.run_suggested_commands();
     await_up_to_date(&cluster, &cluster.job.name);
     cluster.await_same_schema(LIMIT);
 }

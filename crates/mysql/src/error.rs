@@ -204,6 +204,8 @@ pub enum StartOver {
     /// The next stream writes the table with SQL, which fires the tool's triggers.
     #[strum(to_string = "pt-online-schema-change has begun to alter {0} on the target")]
     OnlineChangeBegan(TableName),
+    #[strum(to_string = "the columns of {0} have been altered on the target")]
+    ColumnsAltered(TableName),
     #[strum(to_string = "the read of a table without a key gave way to another session, and must begin again")]
     KeylessReadYielded,
 }

@@ -1,8 +1,8 @@
 //! The job's tables on the target: how the rows of each table are written and checked.
 //!
 //! `target` holds this, and rebuilds it after a takeover and after each schema change. Rows are sent as row events if the target
-//! table has the source's columns, and otherwise as SQL. The columns are checked only once per stream. If somebody alters a
-//! target table while the stream runs, events write to the wrong columns, as on a native replica. If the server rejects events
+//! table has the source's columns, and otherwise as SQL. `ApplySession` compares the columns again in each
+//! transaction that uses events. If the server rejects events
 //! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
 
 use std::collections::{HashMap, HashSet};

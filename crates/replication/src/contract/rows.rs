@@ -214,6 +214,15 @@ impl ForeignParts {
         }
     }
 
+    /// Returns those of `columns` that hold data, which excludes generated columns and a generated invisible primary key.
+    pub fn stored_columns(&self, current: &TableDefinition) -> impl Iterator<Item = &String> {
+        self.columns.iter().filter(|name| {
+            current
+                .column(name)
+                .is_some_and(|own| own.generated.is_none() && !(own.is_auto_increment && own.is_invisible))
+        })
+    }
+
     /// Returns a unique key of the target that `change` would replace, or from which it would remove a column. The rest of that key
     /// could reject the source's rows.
     pub fn broken_unique_key<'a>(&self, current: &'a TableDefinition, change: TableChange<'_>) -> Option<&'a Index> {

@@ -47,9 +47,9 @@ impl Default for DdlPolicy {
 }
 
 impl DdlPolicy {
-    /// Whether the setting names this kind, so that its action is the operator's choice and not the default.
-    pub fn lists(&self, kind: DdlKind) -> bool {
-        matches!(self, Self::ByKind(actions) if actions.contains_key(&kind))
+    /// Whether `apply` is the operator's choice for this kind, and not only the default.
+    pub fn applies_explicitly(&self, kind: DdlKind) -> bool {
+        matches!(self, Self::ByKind(actions) if actions.get(&kind) == Some(&DdlAction::Apply))
     }
 
     /// Returns the action for a kind of change. `DropColumn` falls back to the action for `AlterTable` unless it has its own.

@@ -13,29 +13,3 @@ pub(crate) fn originals(ghost: &str) -> impl Iterator<Item = &str> {
     let prefixed = ghost.strip_suffix("_gho").or_else(|| ghost.strip_suffix("_new"));
     std::iter::successors(prefixed, |name| name.strip_prefix('_')).skip(1)
 }
-
-#[cfg(test)]
-mod tests {
-    use peer_schema::sql::name::is_helper_table;
-
-    use super::*;
-
-    #[test]
-    fn helper_tables_match_by_prefix_and_suffix() {
-        for name in [
-            "_t_gho",
-            "_t_ghc",
-            "_t_ghk",
-            "_t_del",
-            "_t_20261121093000_del",
-            "_t_new",
-            "__t_new",
-            "_t_old",
-        ] {
-            assert!(is_helper_table(name), "{name}");
-        }
-        for name in ["t_gho", "t_old", "_t", "_old", "__old", "_t_gho_", "_t_older", "what_is_new"] {
-            assert!(!is_helper_table(name), "{name}");
-        }
-    }
-}

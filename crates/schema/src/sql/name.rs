@@ -61,3 +61,28 @@ pub fn is_helper_table(table: &str) -> bool {
     base.and_then(|base| base.strip_prefix('_'))
         .is_some_and(|base| !base.trim_start_matches('_').is_empty())
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn helper_tables_match_by_prefix_and_suffix() {
+        for name in [
+            "_t_gho",
+            "_t_ghc",
+            "_t_ghk",
+            "_t_del",
+            "_t_20261121093000_del",
+            "_t_new",
+            "__t_new",
+            "_t_old",
+        ] {
+            assert!(is_helper_table(name), "{name}");
+        }
+        for name in ["t_gho", "t_old", "_t", "_old", "__old", "_t_gho_", "_t_older", "what_is_new"] {
+            assert!(!is_helper_table(name), "{name}");
+        }
+    }
+}

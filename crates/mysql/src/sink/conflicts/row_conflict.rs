@@ -189,6 +189,7 @@ impl RowWriter<'_> {
                 conflict.resolution.outcome = OnConflict::Pause;
             }
             if conflict.resolution.outcome == OnConflict::SourceWins
+                && after.is_some()
                 && self.collides_outside_boundary(change.table(), &blocking).await?
             {
                 conflict.resolution.outcome = OnConflict::Pause;
@@ -340,14 +341,21 @@ impl RowWriter<'_> {
     async fn attempt(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
         let limits = self.apply.limits().row_by_row();
         let may_retry = self.table.needs_row_events();
-        match self.run_in_source_zone(effect, check).await {
+        let attempt = match self.run_in_source_zone(effect, check).await {
             Err(error) if may_retry && error.server_code().is_some() && error.disposition() == Disposition::Fatal => {
                 self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
-                self.run(self.sql.effect(effect, limits, check)?).await
+                let as_sql = TargetTable {
+                    events: None,
+                    ..self.table.clone()
+                };
+                self.run(as_sql.own_statements(effect, PREFER_SQL, limits, check)?).await
             }
             Err(error) => self.retry_as_event(error, effect, check).await,
-            Ok(Attempt::WrongCount) => self.retry_in_place(effect, check).await,
             outcome => outcome,
+        };
+        match attempt? {
+            Attempt::WrongCount => self.retry_in_place(effect, check).await,
+            attempt => Ok(attempt),
         }
     }
 
@@ -797,15 +805,32 @@ impl RowWriter<'_> {
         self.matches_any(&key, true, &[Some(after.clone())]).await
     }
 
-    /// Whether one of the conflicting rows is outside the job's `where`.
+    /// Whether one of the rows with the new row's unique values may be outside the job's `where`. A functional key cannot be searched.
     async fn collides_outside_boundary(&mut self, id: SchemaId, blocking: &BlockingRows) -> Result<bool, Error> {
-        let has_condition = self.bounded_tables.get(id.0 as usize).is_some_and(is_bounded_by_condition);
-        let Some(duplicates) = blocking.duplicate_condition.as_ref().filter(|_| has_condition) else {
+        let Some(table) = self
+            .bounded_tables
+            .get(id.0 as usize)
+            .filter(|table| is_bounded_by_condition(table))
+        else {
             return Ok(false);
         };
-        let target = self.bounded_tables[id.0 as usize].target_name();
-        self.has_row(&format!("{duplicates} AND {}", outside_rows(self.bounded_tables, target)))
-            .await
+        let duplicates = match &blocking.duplicate_condition {
+            _ if table
+                .definition
+                .indexes
+                .iter()
+                .any(|index| index.is_unique() && index.is_functional()) =>
+            {
+                "TRUE"
+            }
+            Some(duplicates) => duplicates,
+            None => return Ok(false),
+        };
+        self.has_row(&format!(
+            "{duplicates} AND {}",
+            outside_rows(self.bounded_tables, table.target_name())
+        ))
+        .await
     }
 
     fn overwrite_failed(&self) -> Error {

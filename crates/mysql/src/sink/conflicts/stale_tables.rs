@@ -80,18 +80,8 @@ impl StaleTable {
         };
         let foreign = ForeignParts::new(&source, &current, &[&table.definition]);
         // The job's rows have no values in a column that only other shards replicate.
-        let is_of_shard = |name: &String| {
-            others.iter().any(|other| {
-                other.table.on_target().definition.column(name).is_some()
-                    || other.table.contract().history().retired_columns.contains(name)
-            })
-        };
+        let is_of_shard = |name: &String| others.iter().any(|other| other.accounts_for(name));
         let has_foreign_columns = !foreign.columns.iter().all(is_of_shard);
-        let holds_own_values = |name: &str| {
-            current
-                .column(name)
-                .is_some_and(|own| own.generated.is_none() && !own.is_auto_increment)
-        };
         let is_relaxable = |index: &&Index| {
             index.kind == IndexKind::Unique
                 && table.key.as_ref().is_none_or(|key| key.index != index.name)
@@ -113,10 +103,7 @@ impl StaleTable {
             relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
             on_surplus: surplus_reaction(&source),
             has_irreplaceable_rows: table.key.is_none()
-                && foreign
-                    .columns
-                    .iter()
-                    .any(|name| !is_of_shard(name) && holds_own_values(name))
+                && !foreign.stored_columns(&current).all(is_of_shard)
                 && source.state.resync_command != Some(ResyncCommand::Explicit),
             has_foreign_columns,
             is_ordered: has_same_order(&table, &current),

@@ -316,29 +316,34 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
     })
 }
 
-/// Returns the objection to dropping a table, or the job's rows in it; `None` if that discards only what the source has dropped.
-/// The statement may be the last step of a manual swap, after which the source has lost nothing.
-pub(super) async fn drop_objection(
+/// Describes what only the target has in a table that the source drops; `None` if nothing, or if `on_ddl` gives it up. The statement
+/// may be the last step of a manual swap, in which the source has lost nothing.
+pub(super) async fn discarded_by_drop(
     session: &mut Session,
     at: &DdlContext,
     table: &TableSchema,
     reaction: Reaction,
-) -> Result<Option<Error>, Error> {
-    let is_wanted = matches!(at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) && at.policy.lists(at.ddl.kind);
+) -> Result<Option<String>, Error> {
+    let is_wanted =
+        matches!(at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) && at.policy.applies_explicitly(at.ddl.kind);
     if is_wanted || reaction == Reaction::Mark || table.state.is_staged {
         return Ok(None);
     }
-    let Some(current) = inspect::definition(session, table.target_name()).await? else {
+    let name = table.target_name();
+    let Some(current) = inspect::definition(session, name).await? else {
         return Ok(None);
     };
     let foreign = ForeignParts::new(table, &current, &[&at.target_definition(table)]);
-    let lost = match foreign.columns.first() {
-        _ if surplus_reaction(table) == Reaction::Skip => "the archived rows".to_owned(),
-        Some(column) if reaction == Reaction::Apply => format!("column `{column}`, which only the target has"),
-        _ => return Ok(None),
+    let others = at.other_writers(session, &table.name, name).await?;
+    let lost = match foreign
+        .stored_columns(&current)
+        .find(|column| !others.iter().any(|other| other.accounts_for(column)))
+    {
+        _ if surplus_reaction(table) == Reaction::Skip => format!("the archived rows of {name}"),
+        Some(column) => format!("column `{column}` of {name}, which only the target has"),
+        None => return Ok(None),
     };
-    let has_rows = shared::has_rows_where(session, table.target_name(), "TRUE").await?;
-    Ok(has_rows.then(|| loss_objection(at, &format!("table {} no longer exists", table.name), &lost)))
+    Ok(shared::has_rows_where(session, name, "TRUE").await?.then_some(lost))
 }
 
 /// Describes what a resynchronization in place would overwrite although the target rightly has it; `None` if nothing.
@@ -368,7 +373,7 @@ fn discarded_by_staging(at: &DdlContext, table: &TableSchema, foreign: &ForeignP
         .or_else(|| (surplus_reaction(table) == Reaction::Stop).then(|| "any rows that the job has not written".into()))
 }
 
-fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
+pub(super) fn loss_objection(at: &DdlContext, reason: &str, data: &str) -> Error {
     let found = Redactable::sensitive(format!("{reason}. Making the table equal to the source would discard {data}"));
     Error::not_replicable(
         at.ddl.gtid.to_string(),

@@ -140,9 +140,9 @@ impl DdlRun {
         Ok(run)
     }
 
-    /// Asks the decision table about each step that acts on a whole table, before any of them runs. Returns the first objection.
+    /// Asks the decision table about each step that acts on a whole table, before any of them runs. Returns any objection to them.
     async fn decide_steps(&mut self) -> Result<Option<Error>, Error> {
-        let mut objection = None;
+        let mut losses = Vec::new();
         for step in &self.at.ddl.steps {
             let event = match step {
                 DdlStep::Drop { .. } | DdlStep::Replace { by: None, .. } => TableEvent::DropTable,
@@ -155,12 +155,12 @@ impl DdlRun {
                 if matches!(reaction, Reaction::Confine | Reaction::Mark) {
                     self.plan.confined_tables.insert(table.name.clone());
                 }
-                if event == TableEvent::DropTable && objection.is_none() {
-                    objection = alteration::drop_objection(&mut self.session, &self.at, table, reaction).await?;
+                if event == TableEvent::DropTable {
+                    losses.extend(alteration::discarded_by_drop(&mut self.session, &self.at, table, reaction).await?);
                 }
             }
         }
-        Ok(objection)
+        Ok((!losses.is_empty()).then(|| alteration::loss_objection(&self.at, "the table is gone", &losses.join(", and "))))
     }
 
     /// Records in the journal that the job is waiting for an operator for these reasons, unless that is already recorded.
@@ -227,7 +227,7 @@ impl DdlRun {
                         .plan
                         .alteration
                         .insert(alteration::plan(session, at, step, earlier).await?);
-                    objection = alteration.objection.take();
+                    objection = objection.or(alteration.objection.take());
                     self.planned_attempt = alteration.change.as_ref().map(TargetChange::attempt);
                 }
                 DdlStep::Exchange { table, with, .. } if can_exchange(session, at, [table, with]).await? => {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Side};
 use peer_schema::sql::name::TableName;
+use peer_schema::table::Column;
 
 use crate::connector::Database;
 use crate::error::{Error, StartOver};
@@ -22,7 +23,7 @@ use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, w
 use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
 use crate::sink::rows::load_data;
 use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
-use crate::sink::rows::row_events::{format_description, is_row_event};
+use crate::sink::rows::row_events::{format_description, have_same_layout, is_row_event};
 use crate::sink::rows::spill::spill;
 use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
 
@@ -262,19 +263,42 @@ impl ApplySession {
     ) -> Result<(), GroupFailure> {
         let outcome = self.execute_with_cascades(statements).await;
         self.with_settings_restored(statements, outcome).await?;
-        self.check_tool_triggers(statements, locked)
+        self.check_row_event_tables(statements, locked)
             .await
             .map_err(GroupFailure::Other)
     }
 
-    /// Fails if row events have bypassed the triggers of an online schema change. The next stream writes that table with SQL.
-    /// The check follows the events, whose metadata locks prevent the creation of a trigger until the transaction ends.
-    async fn check_tool_triggers(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), Error> {
-        let tables: Vec<_> = row_event_tables(statements).filter(|table| !locked.contains(table)).collect();
-        let Some(table) = inspect::with_tool_triggers(&mut self.session, &tables).await?.pop() else {
+    /// Fails if row events have written a table whose columns have been altered, or have bypassed the triggers of an online schema change.
+    /// The next stream writes that table with SQL. The check follows the events, whose metadata locks prevent both until the transaction ends.
+    async fn check_row_event_tables(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), Error> {
+        let written = statements
+            .iter()
+            .filter(|statement| is_row_event(statement))
+            .map(|statement| &statement.table.schema);
+        let tables: Vec<_> = written
+            .filter(|table| !locked.contains(&table.name))
+            .unique_by(|table| &table.name)
+            .collect();
+        if tables.is_empty() {
             return Ok(());
-        };
-        Err(Error::StartOver(StartOver::OnlineChangeBegan(table.clone())))
+        }
+        let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
+        if let Some(table) = inspect::with_tool_triggers(&mut self.session, &names.iter().collect::<Vec<_>>())
+            .await?
+            .pop()
+        {
+            return Err(Error::StartOver(StartOver::OnlineChangeBegan(table.clone())));
+        }
+        let definitions = inspect::known_definitions(&mut self.session, &names).await?;
+        for table in tables {
+            if !definitions
+                .get(&table.name)
+                .is_some_and(|found| have_same_layout(&Column::all(found), &table.columns))
+            {
+                return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
+            }
+        }
+        Ok(())
     }
 
     async fn with_settings_restored(

@@ -70,6 +70,15 @@ pub(crate) fn is_row_event(statement: &CheckedStatement) -> bool {
     statement.sql.starts_with(HEAD)
 }
 
+/// Whether a row image means the same for both lists of columns. Events address columns by position, and their values are not converted.
+pub(super) fn have_same_layout(found: &[Column], wanted: &[Column]) -> bool {
+    let is_identical = |(one, other): (&Column, &Column)| {
+        is_same_name(&one.name, &other.name)
+            && (&one.kind, &one.charset, one.is_generated) == (&other.kind, &other.charset, other.is_generated)
+    };
+    found.len() == wanted.len() && found.iter().zip(wanted).all(is_identical)
+}
+
 /// Which changes of a table are sent as row events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Usage {
@@ -113,12 +122,8 @@ impl RowEvents {
     pub(crate) fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
         let schema = &sql.table().schema;
         let wanted = &schema.columns;
-        let is_identical = |(one, other): (&Column, &Column)| {
-            is_same_name(&one.name, &other.name)
-                && (&one.kind, &one.charset, one.is_generated) == (&other.kind, &other.charset, other.is_generated)
-        };
         let is_compressed = schema.definition.columns.iter().any(|column| column.is_compressed);
-        if is_compressed || found.len() != wanted.len() || !found.iter().zip(wanted).all(is_identical) {
+        if is_compressed || !have_same_layout(found, wanted) {
             return None;
         }
         let gives_generated = sql.flavor().needs_generated_in_events();

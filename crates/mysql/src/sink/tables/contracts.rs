@@ -223,12 +223,7 @@ pub(crate) async fn tenancy(session: &mut Session, table: &TableSchema, others: 
         .origin_filter()
         .map_or_else(|| unmarked_rows(table, &current), |_| "TRUE".into());
     let foreign = format!("({written}) IS NOT TRUE AND {candidates}");
-    // The transactions of other shards must not have to wait for the search.
-    let has_foreign_rows = if others.is_empty() {
-        shared::has_rows_once_committed(session, table.target_name(), &foreign).await?
-    } else {
-        has_rows_where(session, table.target_name(), &foreign).await?
-    };
+    let has_foreign_rows = shared::may_have_rows_where(session, table.target_name(), &foreign).await?;
     Ok(if has_foreign_rows {
         Tenancy::new(table, Occupancy::ForeignRows)
     } else {
@@ -257,7 +252,7 @@ pub(crate) async fn require_replaceable(session: &mut Session, table: &TableSche
     };
     let replaced = RowFilter::new(replaced, &TableSchema::defined(name.clone(), live))
         .map_or_else(|_| "FALSE".into(), |filter| filter.sql());
-    if !shared::has_rows_once_committed(session, name, &format!("({replaced}) IS NOT TRUE")).await? {
+    if !shared::may_have_rows_where(session, name, &format!("({replaced}) IS NOT TRUE")).await? {
         return Ok(());
     }
     Err(Error::unsuitable(

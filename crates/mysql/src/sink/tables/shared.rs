@@ -14,7 +14,7 @@ use peer_replication::diagnostic::Action;
 use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_replication::scope::{RowSubset, may_collide, separate_origins};
 use peer_schema::quote;
-use peer_schema::sql::name::TableName;
+use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::stable_hash::hex256;
 use peer_schema::table::TableSchema;
 
@@ -40,6 +40,12 @@ pub(crate) struct SharedTableWriter {
 }
 
 impl SharedTableWriter {
+    /// Whether this writer replicates a column of the target table, or once did.
+    pub(crate) fn accounts_for(&self, column: &str) -> bool {
+        self.table.on_target().definition.column(column).is_some()
+            || has_name(&self.table.contract().history().retired_columns, column)
+    }
+
     /// Whether the target table may already contain rows from this writer. That is the case if the writer belongs to another job,
     /// or if this job already replicates it into the table. `known` lists the job's tables as recorded on the target.
     pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
@@ -169,32 +175,21 @@ pub(crate) async fn lock_definition(session: &mut Session, target: &TableName) -
 
 /// Searches a table, which may take long.
 pub(crate) async fn has_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
-    search(
-        session,
-        format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table)),
-    )
-    .await
-}
-
-/// Like `has_rows_where`, but waits for uncommitted rows, as a schema change after the search would. The session must use autocommit.
-pub(super) async fn has_rows_once_committed(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
-    // At this level, the search locks no gaps, and releases the rows that do not match.
-    session.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
-    search(
-        session,
-        format!(
-            "SELECT 1 FROM {} WHERE {condition} LIMIT 1 LOCK IN SHARE MODE",
-            quote::table(table)
-        ),
-    )
-    .await
-}
-
-async fn search(session: &mut Session, sql: String) -> Result<bool, Error> {
+    let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", quote::table(table));
     let searching = session.with_timeout(STATEMENT_TIMEOUT, "a search for rows", async |conn| {
         conn.query_first::<u8, _>(sql).await
     });
     Ok(searching.await?.is_some())
+}
+
+/// Like `has_rows_where`, but also finds uncommitted rows, for whose commit a schema change would wait. It reads the table twice
+/// instead of locking rows. The session must use autocommit.
+pub(super) async fn may_have_rows_where(session: &mut Session, table: &TableName, condition: &str) -> Result<bool, Error> {
+    if has_rows_where(session, table, condition).await? {
+        return Ok(true);
+    }
+    session.execute("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED").await?;
+    has_rows_where(session, table, condition).await
 }
 
 /// Fails if other writers share the target table, unless their keys cannot collide or the job declares `merge = true`.

@@ -63,7 +63,7 @@ impl TableSql {
         let set = self.known_assignments(before, after)?;
         if !set.is_empty() {
             let mut update = self.update_one(&before.row, &row, &set, &after.row)?;
-            if after.has_extra_columns(&self.table.layout) {
+            if after.has_extra_columns(&self.table.layout) && !self.changes_json(before, after)? {
                 update.expected = ANY_COUNT;
             }
             statements.push(update);
@@ -305,6 +305,16 @@ impl TableSql {
         Ok([self.require(&[row], "lock")].into_iter().chain(uncounted).collect())
     }
 
+    /// Whether an update gives a document a new value, which the server may consider equal to the old one.
+    fn changes_json(&self, before: &PartialRow, after: &PartialRow) -> Result<bool, Error> {
+        let old = self.split(&before.row)?;
+        let new = self.split(&after.row)?;
+        let is_changed = |at: &usize| {
+            self.table.layout.is_json(*at) && after.has(*at) && new[*at] != Some(&[JSON_CHANGES]) && new[*at] != old[*at]
+        };
+        Ok(self.has_comparable_json() && self.written.iter().any(is_changed))
+    }
+
     /// Whether the table can have a value that `store_json` must write.
     pub(crate) fn has_comparable_json(&self) -> bool {
         self.has_json && self.flavor.has_json_type() && self.table.schema.key.is_some()
@@ -314,8 +324,6 @@ impl TableSql {
     /// considers them equal to the old ones. `current` is the table's real definition.
     pub(crate) fn store_json(&self, current: &TableDefinition, keyed: &Row, after: &Row) -> Result<String, Error> {
         let values = self.split(after)?;
-        let is_document =
-            |at: &usize| self.table.layout.is_json(*at) && values[*at].is_some_and(|raw| raw.first() != Some(&JSON_CHANGES));
         let names = current
             .columns
             .iter()
@@ -323,8 +331,19 @@ impl TableSql {
             .map(|column| &column.name);
         let value = |name: &String| {
             let at = self.table.schema.columns.iter().position(|own| is_same_name(&own.name, name));
-            at.filter(is_document)
-                .map_or_else(|| Ok(quote::identifier(name)), |at| self.tuple(after, &[at]))
+            match at
+                .filter(|at| self.table.layout.is_json(*at))
+                .and_then(|at| Some((at, values[at]?)))
+            {
+                None => Ok(quote::identifier(name)),
+                Some((at, [JSON_CHANGES, changes @ ..])) => {
+                    let mut sql = String::new();
+                    self.push_json_changes(&mut sql, at, changes)
+                        .map_err(|error| self.bad_row(error.to_string()))?;
+                    Ok(sql)
+                }
+                Some((at, _)) => self.tuple(after, &[at]),
+            }
         };
         Ok(format!(
             "REPLACE INTO {table} ({}) SELECT {} FROM {table} WHERE {}",
