@@ -32,7 +32,10 @@ fn assert_rows(cluster: &TestCluster, expected: &str) {
         is_settled(status) && has_applied(status, &executed)
     });
     assert_eq!(
-        cluster.text(&servers().target, "SELECT GROUP_CONCAT(id, v ORDER BY id) FROM {}.t"),
+        cluster.text(
+            &servers().target,
+            "SELECT GROUP_CONCAT(id, CAST(v AS CHAR) ORDER BY id) FROM {}.t"
+        ),
         expected
     );
 }
