@@ -25,7 +25,8 @@ fn cluster_on(source: Server, word: &str, tables: &[&str]) -> TestCluster {
     cluster
 }
 
-/// Runs the job, and keeps writing until its copy has ended.
+/// Runs the job, and keeps writing until its copy has ended. The job must outrun the writer, so schedule each caller to run alone
+/// in `.config/nextest.toml`.
 fn copy_under_writes(cluster: &TestCluster, pause: Duration, statement: fn(u64) -> String) {
     let writer = Writer::start(cluster.source, &cluster.schema.base, pause, statement);
     cluster.submit();
