@@ -326,9 +326,28 @@ async fn frame_larger_than_the_window_passes_alone() {
     }
 }
 
+/// Pauses tokio's clock, but advances it by a microsecond for every 10 ms of real time.
+///
+/// On a paused clock, quinn's estimate of the round trip can decay until its pacing delay rounds to zero. Its driver then spins until
+/// time passes, whereas tokio advances the clock only when every task is idle.
+fn pause_clock_for_bulk_transfer() {
+    tokio::time::pause();
+    let (ticker, mut ticks) = tokio::sync::mpsc::channel(1);
+    std::thread::spawn(move || {
+        while ticker.blocking_send(()).is_ok() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    });
+    tokio::spawn(async move {
+        while ticks.recv().await.is_some() {
+            tokio::time::advance(Duration::from_micros(1)).await;
+        }
+    });
+}
+
 /// The clock is virtual, so the rates do not depend on the speed of the machine.
 #[tokio::test]
-#[ignore = "heavy: measures the link in real time"]
+#[ignore = "heavy: transfers several megabytes"]
 async fn link_respects_its_rate_limit() {
     const RATE: u64 = 2_000_000;
     let mut link = link(Options {
@@ -336,7 +355,7 @@ async fn link_respects_its_rate_limit() {
         ..Options::default()
     })
     .await;
-    tokio::time::pause();
+    pause_clock_for_bulk_transfer();
     let to_sender = link.to_sender.clone();
     let feeding = tokio::spawn(async move {
         for number in 1.. {
