@@ -609,3 +609,53 @@ fn p15_columns_that_are_altered_on_the_target_of_a_running_job_get_the_right_val
         assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE n = 0"), 100);
     }
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() {
+    for (source_type, target_type, value) in [
+        ("ENUM('a', 'b')", "ENUM('b', 'a')", "a"),
+        ("SET('a', 'b')", "VARCHAR(9)", "b"),
+        ("DECIMAL(6, 3)", "DECIMAL(6, 1)", "1.234"),
+        ("TIME(3)", "TIME", "01:02:03.456"),
+        ("DOUBLE", "DOUBLE(6, 1)", "1.25"),
+    ] {
+        let table = format!("CREATE TABLE {{}}.t (id INT PRIMARY KEY, v {source_type})");
+        let insert = |id| format!("INSERT INTO {{}}.t VALUES ({id}, '{value}')");
+        let cluster = cluster_with("lossy", &[&table], "");
+        cluster.start_job();
+        cluster.on_source(&[&insert(1)]);
+        assert_rows(&cluster, &format!("1{value}"));
+
+        cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY v {target_type}")]);
+        cluster.on_source(&[&insert(2)]);
+        cluster.await_failure("PEER1315");
+        assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1, "{target_type}");
+        cluster.run_suggested_commands();
+        assert_rows(&cluster, &format!("1{value},2{value}"));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_shard_with_the_old_order_of_members_is_resynchronized_after_its_own_change() {
+    let setup = [
+        "CREATE TABLE {}.s1 (id INT PRIMARY KEY, v ENUM('a', 'b'))",
+        "CREATE TABLE {}.s2 LIKE {}.s1",
+        "INSERT INTO {}.s1 VALUES (1, 'a')",
+    ];
+    let reorder = |table| format!("ALTER TABLE {{}}.{table} MODIFY v ENUM('b', 'a')");
+    let cluster = cluster_with("members", &setup, SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[&reorder("s1")]);
+    cluster.await_failure("PEER1315");
+    cluster.on_target(&[&reorder("t")]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a");
+
+    cluster.on_source(&["INSERT INTO {}.s2 VALUES (2, 'a')"]);
+    cluster.await_failure("PEER1315");
+    cluster.on_source(&[&reorder("s2")]);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,2a");
+}

@@ -527,7 +527,7 @@ async fn minimal_images_are_applied_as_row_events() {
     mirror
         .follow_cut(&[all, "DELETE FROM S.v WHERE id % 2 = 0", "DELETE FROM S.w"])
         .await;
-    // Few rows: as SQL, in one packet with their commit.
+    // Few rows: as SQL.
     let again = all_types(105);
     mirror
         .follow_cut(&[

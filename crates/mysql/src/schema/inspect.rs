@@ -78,23 +78,41 @@ async fn restore_session_settings<T>(session: &mut Session, outcome: Result<T, E
 
 /// Call this only after `BEGIN_PRINTING`.
 async fn read_definition(session: &mut Session, name: &TableName) -> Result<TableDefinition, Error> {
+    let mut table = read_printed_definition(session, name).await?;
+    for column in &mut table.columns {
+        labels::recover(session, name, column).await?;
+    }
+    Ok(table)
+}
+
+/// Returns the definitions of existing tables, in the order of `names`. Their labels may be [`labels::doubtful`].
+pub(crate) async fn printed_definitions(session: &mut Session, names: &[&TableName]) -> Result<Vec<TableDefinition>, Error> {
+    session.execute(BEGIN_PRINTING).await?;
+    let reading = async {
+        let mut definitions = Vec::new();
+        for name in names {
+            definitions.push(read_printed_definition(session, name).await?);
+        }
+        Ok(definitions)
+    };
+    let definitions = reading.await;
+    restore_session_settings(session, definitions).await
+}
+
+async fn read_printed_definition(session: &mut Session, name: &TableName) -> Result<TableDefinition, Error> {
     let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
     let mut row: mysql_async::Row = session.first(sql).await?.ok_or_else(|| missing(name))?;
     let text = escape_non_utf8(&take::<Vec<u8>>(&mut row, 1));
     let text = text.ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))?;
     let parsed = TableDefinition::from_server(&text, &name.schema, session.flavor().server());
-    let mut table = parsed.map_err(|reason| {
+    parsed.map_err(|reason| {
         Error::unsuitable(
             format!("table {name}"),
             Redactable::sensitive(format!("a definition with {reason}")),
             "a table without system versioning or other syntax that this version of peer does not know",
             Action::edit_job("exclude the table from the job"),
         )
-    })?;
-    for column in &mut table.columns {
-        labels::recover(session, name, column).await?;
-    }
-    Ok(table)
+    })
 }
 
 /// Whether the server ignores the case of table names.

@@ -45,6 +45,24 @@ pub(crate) fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
         .collect()
 }
 
+/// Replaces each doubtful label of `column` with the label that `expected` has in its position, if a server prints the two alike.
+pub(crate) fn assume(column: &mut ColumnDefinition, expected: &ColumnDefinition) {
+    let printable = |label: &Literal| {
+        label
+            .text()
+            .replace(|character: char| character == '?' || character.len_utf8() > 3, "")
+    };
+    let doubtful = doubtful(column);
+    let (DataType::Enum(members) | DataType::Set(members)) = &mut column.data_type else {
+        return;
+    };
+    for (at, (label, expected)) in members.iter_mut().zip(expected.data_type.labels()).enumerate() {
+        if doubtful.contains(&at) && !expected.text().is_ascii() && printable(label) == printable(expected) {
+            label.clone_from(expected);
+        }
+    }
+}
+
 /// Replaces the printed labels of the column by the real ones. Sends no query unless a label contains `?`.
 ///
 /// # Errors

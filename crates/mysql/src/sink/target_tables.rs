@@ -1,8 +1,7 @@
 //! The job's tables on the target: how the rows of each table are written and checked.
 //!
 //! `target` holds this, and rebuilds it after a takeover and after each schema change. Rows are sent as row events if the target
-//! table has the source's columns, and otherwise as SQL. `ApplySession` compares the columns again in each
-//! transaction that uses events. If the server rejects events
+//! table has the source's columns, and otherwise as SQL. If the server rejects events
 //! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
 
 use std::collections::{HashMap, HashSet};
@@ -34,7 +33,7 @@ use crate::sink::tables::triggers;
 use crate::source::chunks::chunk_reader::filter_sql;
 
 /// Minimum number of rows that a table must have in a group for row events to be used. Fewer rows are sent as SQL, because SQL
-/// can share a packet with the COMMIT and row events cannot.
+/// statements can share a packet and row events cannot.
 pub(crate) const GROUP_ROWS_MIN: usize = 16;
 /// A value for `rows_min` that restricts row events to changes that SQL cannot replicate.
 pub(crate) const PREFER_SQL: usize = usize::MAX;

@@ -7,7 +7,7 @@ use peer_schema::definition::{
     ChangeIntent, CheckConstraint, ColumnDefault, ColumnDefinition, ForeignKey, Index, IndexKind, TableChange, TableDefinition,
 };
 use peer_schema::sql::name::{has_name, is_helper_table, is_same_name};
-use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns};
+use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns, rounds_floats};
 use peer_schema::table::{Column, TableKind};
 
 use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
@@ -232,7 +232,7 @@ impl<'a> Reconciliation<'a> {
             table.stale_columns.extend(is_stale.then(|| name.clone()));
             let narrows = self.may_narrow && !is_stale && self.applies(TableEvent::NarrowColumn);
             let is_redefined = old.is_some_and(|old| column_likeness(old, wanted) == Likeness::Different);
-            let is_usable = column_difference(&wanted.into(), &own.into()).is_none();
+            let is_usable = column_difference(&wanted.into(), &own.into()).is_none() && !rounds_floats(own, wanted);
             let mut column = if self.intent.is_none() && !is_redefined && is_usable {
                 own.clone()
             } else if self.tenancy.is_replica() {
@@ -468,6 +468,9 @@ fn drop_column(table: &mut TableDefinition, name: &str) {
 
 /// Whether the type of `wide` can store every value of the type of `narrow`.
 fn stores(wide: &ColumnDefinition, narrow: &ColumnDefinition) -> bool {
+    if rounds_floats(wide, narrow) {
+        return false;
+    }
     let [wide, narrow] = [wide, narrow].map(Column::from);
     can_store(&wide.kind, &narrow.kind) && (wide.charset == narrow.charset || wide.charset.as_deref() == Some("utf8mb4"))
 }

@@ -6,8 +6,8 @@
 //! table may have wider types, provided that they store every source value in the same form. It may also have extra columns,
 //! provided that an insert can omit them.
 
-use crate::definition::TableDefinition;
 use crate::definition::index::Index;
+use crate::definition::{ColumnDefinition, DataType, TableDefinition};
 use crate::sql::name::{has_name, is_same_name};
 use crate::table::contract::TableKind;
 use crate::table::schema::{Column, ColumnKind, TableSchema};
@@ -53,6 +53,41 @@ pub fn can_store(found: &ColumnKind, wanted: &ColumnKind) -> bool {
         (Enum { members }, Enum { members: more }) | (Set { members }, Set { members: more }) => more.starts_with(members),
         _ => wanted == found,
     }
+}
+
+/// Whether a strict session that writes a value of the type `wanted` to a column of the type `found` either stores that value or
+/// fails. With other types, the server may round or truncate it without an error.
+pub fn stores_or_rejects(found: &ColumnKind, wanted: &ColumnKind) -> bool {
+    use ColumnKind::{
+        Bit, Blob, Char, Date, DateTime, Decimal, Double, Enum, Float, Int, Json, Set, Text, Time, Timestamp, VarBinary, VarChar,
+    };
+    match (wanted, found) {
+        (Int { .. }, Int { .. } | Decimal { .. })
+        | (Int { .. } | Decimal { .. } | Char { .. } | Json, Char { .. } | VarChar { .. } | Text { .. })
+        | (VarBinary { .. } | Blob { .. }, VarBinary { .. } | Blob { .. })
+        | (Bit { .. }, Bit { .. })
+        | (Float, Double)
+        | (Date, DateTime { .. })
+        // Only trailing spaces that exceed the column's length are dropped.
+        | (VarChar { .. } | Text { .. }, VarChar { .. } | Text { .. }) => true,
+        (Decimal { scale: digits, .. }, Decimal { scale: stored, .. })
+        | (Time { fsp: digits }, Time { fsp: stored })
+        | (DateTime { fsp: digits }, DateTime { fsp: stored })
+        | (Timestamp { fsp: digits }, Timestamp { fsp: stored }) => stored >= digits,
+        (Enum { members }, Enum { members: stored }) | (Set { members }, Set { members: stored }) => {
+            members.iter().zip(stored).all(|(member, stored)| member == stored)
+        }
+        _ => wanted == found || is_vector_pair(wanted, found),
+    }
+}
+
+/// Whether `found` is a `FLOAT(M,D)` or `DOUBLE(M,D)` that may round the values of `wanted`. A `ColumnKind` does not include D.
+pub fn rounds_floats(found: &ColumnDefinition, wanted: &ColumnDefinition) -> bool {
+    let scale = |column: &ColumnDefinition| match column.data_type {
+        DataType::Float { digits, .. } => digits.map(|(_, scale)| scale),
+        _ => None,
+    };
+    scale(found).is_some_and(|stored| scale(wanted).is_none_or(|digits| stored < digits))
 }
 
 /// The longest column that InnoDB can index in every row format.
@@ -239,6 +274,19 @@ mod tests {
             (ColumnKind::Float, ColumnKind::Double, false),
         ] {
             assert_eq!(can_store(&found, &wanted), fits, "{wanted} into {found}");
+            assert!(!fits || stores_or_rejects(&found, &wanted), "{wanted} into {found}");
+        }
+        for (wanted, found, is_safe) in [
+            (int(8, false), int(4, true), true),
+            (int(4, false), ColumnKind::Float, false),
+            (decimal(8, 2), decimal(8, 4), true),
+            (decimal(8, 2), decimal(9, 1), false),
+            (varchar(8), ColumnKind::Char { bytes_max: 8 }, false),
+            (labels(&["a", "b"]), labels(&["a"]), true),
+            (labels(&["a", "b"]), labels(&["b"]), false),
+            (labels(&["a"]), text(2), false),
+        ] {
+            assert_eq!(stores_or_rejects(&found, &wanted), is_safe, "{wanted} into {found}");
         }
         let column = |name: &str| Column::new(name, ColumnKind::Float);
         assert!(

@@ -73,12 +73,6 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
     )
 }
 
-/// Extends the progress statement so that it also fails if the previous statement did not affect `expected` rows.
-pub(crate) fn with_row_count_check(progress_statement: &str, expected: u64, flavor: Flavor) -> String {
-    let failure = flavor.failing_expression();
-    format!("{progress_statement}, incarnation = IF(ROW_COUNT() = {expected}, VALUES(incarnation), {failure})")
-}
-
 /// Returns statements that write a transaction's origin to the binary log before its rows (docs/algorithms/two-way.md#rows). They
 /// insert a progress row and delete it again. The row uses an incarnation number that is unique to the connection and far above
 /// any real incarnation, so it causes no lock waits.

@@ -1,37 +1,35 @@
 //! Runs one group as one transaction: executes its statements, checks their row counts, updates the job's progress and commits.
 //!
-//! Used by `writer` and `commit_queue`, which decide what a failure means. A small group is sent as one packet. In that packet, a
-//! guard statement follows each row statement and fails if the row count is wrong, so that the COMMIT does not run. A larger
-//! group is sent in several packets, and this module checks the row counts before it sends the progress update. After a failure
-//! the transaction is rolled back, unless the connection is gone.
+//! Used by `writer` and `commit_queue`, which decide what a failure means. The progress update is sent only after the row
+//! counts and the written tables have been checked. After a failure the transaction is rolled back, unless the connection is gone.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use itertools::Itertools;
+use peer_replication::apply::GroupTable;
 use peer_replication::diagnostic::{Action, Side};
-use peer_schema::sql::name::TableName;
-use peer_schema::table::Column;
 
 use crate::connector::Database;
-use crate::error::{Error, StartOver};
+use crate::error::Error;
 use crate::flavor::FAILING_EXPRESSION;
-use crate::schema::inspect;
 use crate::session::{CALL_TIMEOUT, Session};
 use crate::session_settings::SessionPurpose;
-use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement, with_row_count_check};
+use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement};
 use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
 use crate::sink::rows::load_data;
 use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
-use crate::sink::rows::row_events::{format_description, have_same_layout, is_row_event};
+use crate::sink::rows::row_events::{format_description, is_row_event};
 use crate::sink::rows::spill::spill;
 use crate::sink::rows::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
+use crate::sink::rows::written_tables::{WriteFormat, WrittenTables};
 
 /// Target packet size in bytes. At this size, a round trip is negligible compared to the server's work. Measured throughput is
 /// flat between 0.3 and 1.5 MB.
 const PACKET_BYTES: usize = 1 << 20;
 /// Maximum statements per packet. All statements in a packet share one timeout, and each statement on a keyless table scans the
-/// whole table. This limit leaves 2 s per statement in the packet that contains the COMMIT, and 7 s in earlier packets.
+/// whole table. This limit leaves 7 s per statement.
 const PACKET_STATEMENTS_MAX: usize = 16;
 /// Number of pending statements that triggers a flush. It bounds memory, because a cascade adds a statement for each child table.
 const PENDING_STATEMENTS_MAX: usize = 256;
@@ -62,6 +60,7 @@ pub struct ApplySession {
     accepts_row_events: Option<bool>,
     /// Whether the server accepts LOAD DATA LOCAL on this session; `None` if not yet tested.
     accepts_load_data: Option<bool>,
+    written: WrittenTables,
 }
 
 /// Why a group was not committed; it was rolled back unless the connection is gone.
@@ -115,22 +114,14 @@ fn is_failed_guard(error: &Error) -> bool {
     error.server_code().is_some_and(|code| FAILING_EXPRESSION.contains(&code))
 }
 
-/// Returns the tables that the statements write with row events, each once.
-pub(crate) fn row_event_tables(statements: &[CheckedStatement]) -> impl Iterator<Item = &TableName> {
-    let events = statements.iter().filter(|statement| is_row_event(statement));
-    events.map(|statement| &statement.table.schema.name).unique()
-}
-
 /// A statement that has yet to be sent, paired with the index that a `GroupFailure` reports for it.
 type PendingStatement<'a> = (usize, Cow<'a, CheckedStatement>);
 
 /// The purpose of a statement in a packet.
 #[derive(Clone, Copy)]
 enum Role {
-    Frame,
     Row(usize),
     Guard(usize),
-    Progress,
 }
 
 impl ApplySession {
@@ -145,6 +136,7 @@ impl ApplySession {
             packet_bytes_max,
             accepts_row_events: None,
             accepts_load_data: None,
+            written: WrittenTables::default(),
         })
     }
 
@@ -223,17 +215,9 @@ impl ApplySession {
         inside: &[String],
         progress: &str,
     ) -> Result<(), GroupFailure> {
-        let texts = statements.iter().map(|statement| &statement.sql).chain(inside);
-        let bytes: usize = texts.map(String::len).sum();
-        let is_small = bytes <= self.limits().bytes / 2 && statements.len() <= PACKET_STATEMENTS_MAX;
-        let outcome = if is_small && !statements.iter().any(needs_own_packet) {
-            let outcome = self.commit_in_one_packet(statements, inside, progress).await;
-            self.with_settings_restored(statements, outcome).await
-        } else {
-            match self.execute(statements).await {
-                Ok(()) => self.commit_open(inside, progress).await,
-                Err(failure) => Err(failure),
-            }
+        let outcome = match self.execute(statements).await {
+            Ok(()) => self.commit_open(inside, progress).await,
+            Err(failure) => Err(failure),
         };
         self.rollback_on_error(outcome).await
     }
@@ -252,67 +236,25 @@ impl ApplySession {
 
     /// Runs statements inside the transaction, in packets, and checks every count.
     pub(crate) async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
-        self.execute_more(statements, &[]).await
-    }
-
-    /// Like `execute`, in a transaction that has already sent row events for the `locked` tables.
-    pub(crate) async fn execute_more(
-        &mut self,
-        statements: &[CheckedStatement],
-        locked: &[TableName],
-    ) -> Result<(), GroupFailure> {
         let outcome = self.execute_with_cascades(statements).await;
-        self.with_settings_restored(statements, outcome).await?;
-        self.check_row_event_tables(statements, locked)
-            .await
-            .map_err(GroupFailure::Other)
-    }
-
-    /// Fails if row events have written a table whose columns have been altered, or have bypassed the triggers of an online schema change.
-    /// The next stream writes that table with SQL. The check follows the events, whose metadata locks prevent both until the transaction ends.
-    async fn check_row_event_tables(&mut self, statements: &[CheckedStatement], locked: &[TableName]) -> Result<(), Error> {
-        let written = statements
-            .iter()
-            .filter(|statement| is_row_event(statement))
-            .map(|statement| &statement.table.schema);
-        let tables: Vec<_> = written
-            .filter(|table| !locked.contains(&table.name))
-            .unique_by(|table| &table.name)
-            .collect();
-        if tables.is_empty() {
-            return Ok(());
-        }
-        let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
-        if let Some(table) = inspect::with_tool_triggers(&mut self.session, &names.iter().collect::<Vec<_>>())
-            .await?
-            .pop()
-        {
-            return Err(Error::StartOver(StartOver::OnlineChangeBegan(table.clone())));
-        }
-        let definitions = inspect::known_definitions(&mut self.session, &names).await?;
-        for table in tables {
-            if !definitions
-                .get(&table.name)
-                .is_some_and(|found| have_same_layout(&Column::all(found), &table.columns))
-            {
-                return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
-            }
-        }
-        Ok(())
-    }
-
-    async fn with_settings_restored(
-        &mut self,
-        statements: &[CheckedStatement],
-        outcome: Result<(), GroupFailure>,
-    ) -> Result<(), GroupFailure> {
         if let Err(failure) = &outcome
             && !failure.error().is_some_and(Error::is_connection_gone)
             && statements.iter().any(|statement| statement.operation == CHANGES_SETTINGS)
         {
-            self.session.execute(RESTORE_SETTINGS).await.map_err(GroupFailure::Other)?;
+            self.session.execute(RESTORE_SETTINGS).await?;
         }
         outcome
+    }
+
+    /// Records that the open transaction has written rows with SQL that did not go through `execute`.
+    pub(super) fn record_write(&mut self, table: &Arc<GroupTable>) {
+        self.written.record(table, WriteFormat::Sql);
+    }
+
+    /// Checks the tables that have been written so far, which `commit_open` would otherwise do. The transaction must not roll back to a
+    /// savepoint afterwards, because that may release their metadata locks.
+    pub(crate) async fn check_written_tables(&mut self) -> Result<(), Error> {
+        self.written.check(&mut self.session).await
     }
 
     async fn execute_with_cascades(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
@@ -352,6 +294,14 @@ impl ApplySession {
 
     /// Runs and removes all pending statements.
     async fn flush(&mut self, pending: &mut Vec<PendingStatement<'_>>) -> Result<(), GroupFailure> {
+        for (_, statement) in &*pending {
+            let format = if is_row_event(statement) {
+                WriteFormat::RowEvents
+            } else {
+                WriteFormat::Sql
+            };
+            self.written.record(&statement.table, format);
+        }
         let mut done = 0;
         while let Some((at, first)) = pending.get(done) {
             // `execute_long` cannot repeat a statement.
@@ -406,7 +356,7 @@ impl ApplySession {
                         None,
                     ));
                 }
-                _ => return Err(GroupFailure::Other(error)),
+                None => return Err(GroupFailure::Other(error)),
             },
         };
         self.check_warnings(*first_at, first).await?;
@@ -480,6 +430,8 @@ impl ApplySession {
 
     /// Commits the open transaction: `inside`, `progress` and COMMIT, in one packet if they fit.
     pub(crate) async fn commit_open(&mut self, inside: &[String], progress: &str) -> Result<(), GroupFailure> {
+        self.check_written_tables().await?;
+        self.written.end_transaction();
         let mut packet = Packet::default();
         let mut sent = 0;
         for (at, statement) in inside.iter().enumerate() {
@@ -507,70 +459,8 @@ impl ApplySession {
     }
 
     pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
+        self.written.end_transaction();
         self.session.execute("ROLLBACK").await.map(drop)
-    }
-
-    async fn commit_in_one_packet(
-        &mut self,
-        statements: &[CheckedStatement],
-        inside: &[String],
-        progress: &str,
-    ) -> Result<(), GroupFailure> {
-        let mut packet = Packet::default();
-        let mut roles = Vec::new();
-        // The last row statement gets no guard of its own, because each extra statement costs 0.1 ms. The progress statement
-        // checks its row count instead.
-        let folded = statements
-            .last()
-            .filter(|last| inside.is_empty() && last.expected != ANY_COUNT);
-        for (at, statement) in statements.iter().enumerate() {
-            packet.push(&statement.sql);
-            roles.push(Role::Row(at));
-            let is_folded = folded.is_some() && at + 1 == statements.len();
-            if statement.expected != ANY_COUNT && !is_folded {
-                packet.push(&guard_statement(
-                    statement.expected..=statement.expected,
-                    self.session.flavor(),
-                ));
-                roles.push(Role::Guard(at));
-            }
-        }
-        for statement in inside {
-            packet.push(statement);
-            roles.push(Role::Frame);
-        }
-        match folded {
-            Some(last) => packet.push(&with_row_count_check(progress, last.expected, self.session.flavor())),
-            None => packet.push(progress),
-        };
-        packet.push("COMMIT");
-        roles.extend([Role::Progress, Role::Frame]);
-        if let Some(first) = statements.first() {
-            self.check_size(&packet, first).map_err(GroupFailure::Other)?;
-        }
-        let outcome = packet.run(&mut self.session, "a group", COMMIT_TIMEOUT).await;
-        outcome
-            .map(drop)
-            .map_err(|PacketError { counts, error }| match roles.get(counts.len()) {
-                _ if error.is_connection_gone() => GroupFailure::Other(error),
-                Some(Role::Row(at)) => GroupFailure::Statement {
-                    at: *at,
-                    error: Some(error),
-                    found: None,
-                },
-                Some(Role::Guard(at)) => GroupFailure::Statement {
-                    at: *at,
-                    error: None,
-                    found: None,
-                },
-                Some(Role::Progress) if is_failed_guard(&error) => GroupFailure::Statement {
-                    at: statements.len() - 1,
-                    error: None,
-                    found: None,
-                },
-                Some(Role::Progress) => GroupFailure::Commit(error),
-                Some(Role::Frame) | None => GroupFailure::Other(error),
-            })
     }
 
     /// Rolls back the transaction if the outcome is a failure, so that a failed transaction never stays open.

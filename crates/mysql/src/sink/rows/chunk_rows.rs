@@ -91,6 +91,7 @@ pub(crate) fn weight(chunk: &Chunk) -> u64 {
 /// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
 /// failing.
 async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
+    session.record_write(table.table());
     let mut values = Vec::new();
     let mut at = 0;
     while at < chunk.rows.len() {

@@ -13,6 +13,7 @@ mod spill;
 pub(crate) mod statement;
 mod statement_template;
 mod text_literal;
+mod written_tables;
 
 pub use apply_session::ApplySession;
 pub use row_events::RowEvents;

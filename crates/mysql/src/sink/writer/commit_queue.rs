@@ -29,7 +29,7 @@ use crate::server_load::ServerLoad;
 use crate::sink::committed_progress::{CommittedProgress, NextProgress, copied};
 use crate::sink::committer::{CommitFrame, Committer};
 use crate::sink::owner::Owner;
-use crate::sink::rows::apply_session::{ApplySession, GroupFailure, row_event_tables};
+use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables, group_statements};
@@ -479,7 +479,6 @@ impl QueuedTransaction {
     async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
         let Schedule { early, late } = std::mem::take(&mut self.schedule);
         let mark = self.frame.origin_mark.as_deref();
-        let mut locked = Vec::new();
         let executed = match work {
             Work::Group(_) => {
                 let has_events = self.tables.values().any(|table| table.events.is_some());
@@ -490,7 +489,6 @@ impl QueuedTransaction {
                 }
                 let statements = self.statements(session, &early).map_err(GroupFailure::Other)?;
                 drop(early);
-                locked.extend(row_event_tables(&statements).cloned());
                 session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
             }
             Work::Chunks(chunks, _) => match chunks.as_slice() {
@@ -499,6 +497,9 @@ impl QueuedTransaction {
             },
         };
         let load_outcome = session.rollback_on_error(executed).await?;
+        // This keeps the check out of the part that runs in order.
+        let checked = session.check_written_tables().await.map_err(GroupFailure::Other);
+        session.rollback_on_error(checked).await?;
         let late = self.statements(session, &late).map_err(GroupFailure::Other);
         let late = session.rollback_on_error(late).await?;
         if let Some(predecessor) = &mut self.predecessor
@@ -507,7 +508,7 @@ impl QueuedTransaction {
             session.rollback().await.map_err(GroupFailure::Other)?;
             return Ok(TransactionOutcome::RolledBack);
         }
-        let executed = session.execute_more(&late, &locked).await;
+        let executed = session.execute(&late).await;
         session.rollback_on_error(executed).await?;
         let began = Instant::now();
         let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
