@@ -267,31 +267,31 @@ fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
         0,
         &[
             "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
-            "INSERT INTO {}.t VALUES (1, ''), (2, ''), (3, '')",
+            "INSERT INTO {}.t VALUES (1, ''), (2, ''), (3, ''), (4, '')",
         ],
     );
     pair(&sites);
     write_concurrently(
         &sites,
-        &["DELETE FROM {}.t WHERE id = 1"],
+        &["DELETE FROM {}.t WHERE id = 1", "UPDATE {}.t SET v = 'x' WHERE id = 2"],
         &["INSERT INTO {}.child VALUES (2)"],
     );
     assert_eq!(sites.settled_row_count("child"), 1);
 
-    write_concurrently(
-        &sites,
-        &["DELETE FROM {}.t WHERE id = 3"],
-        &["INSERT INTO {}.child VALUES (3)"],
-    );
-    let status = sites.await_job_state("1-0", "failed");
-    let fix = status["failure"]["commands"][0].as_array().unwrap();
-    sites.cli(
-        &fix.iter()
-            .map(|word| word.as_str().unwrap())
-            .chain(["--wait"])
-            .collect::<Vec<_>>(),
-    );
-    sites.settle();
-    let [first, second] = [0, 1].map(|site| sites.site_text(site, "SELECT GROUP_CONCAT(id) FROM {}.child"));
-    assert_eq!(first, second);
+    let deleted = "DELETE FROM {}.t WHERE id = 3";
+    let replaced = "DELETE FROM {}.t WHERE id = 4; INSERT INTO {}.t VALUES (4, '')";
+    for (id, removal) in [(3, deleted), (4, replaced)] {
+        write_concurrently(&sites, &[removal], &[&format!("INSERT INTO {{}}.child VALUES ({id})")]);
+        let status = sites.await_job_state("1-0", "failed");
+        let fix = status["failure"]["commands"][0].as_array().unwrap();
+        sites.cli(
+            &fix.iter()
+                .map(|word| word.as_str().unwrap())
+                .chain(["--wait"])
+                .collect::<Vec<_>>(),
+        );
+        sites.settle();
+        let [first, second] = [0, 1].map(|site| sites.site_text(site, "SELECT GROUP_CONCAT(id) FROM {}.child"));
+        assert_eq!(first, second);
+    }
 }

@@ -113,11 +113,13 @@ impl CascadeKeys {
     }
 
     /// Returns the cascading keys of a table that can be followed, each with the table that holds its parent rows.
-    pub fn parents(&self, child: SchemaId) -> impl Iterator<Item = (&ForeignKey, &TableName)> {
-        let references = self.by_parent.values().flatten();
-        references
-            .filter(move |reference| reference.child_id == child && !reference.columns.is_empty())
-            .map(|reference| (&reference.key, &reference.parent.schema.name))
+    pub fn parents(&self, child: SchemaId) -> impl Iterator<Item = (&ForeignKey, SchemaId)> {
+        self.by_parent.iter().flat_map(move |(parent, references)| {
+            references
+                .iter()
+                .filter(move |reference| reference.child_id == child && !reference.columns.is_empty())
+                .map(|reference| (&reference.key, *parent))
+        })
     }
 
     fn references(&self, parent: SchemaId) -> &[Reference] {

@@ -18,6 +18,7 @@ use peer_replication::apply::{Group, GroupTable, GroupTables, OnConflict, RowChe
 use peer_replication::stream::{
     BinlogPosition, Origin, PositionForm, ReaderEvent, SourceId, TransactionId, TransactionSet, TxnPart, is_at_or_after,
 };
+use peer_schema::row::key::key_of;
 use peer_schema::row::{Change, Key, Row, cascade};
 use peer_schema::table::SchemaId;
 use tokio::sync::{Mutex, watch};
@@ -142,6 +143,7 @@ impl LocalWrites {
         let journal = Journal {
             versions: RowVersions::new(job.spill.clone()),
             applied: RowVersions::new(job.spill.clone()),
+            new_parents: RowVersions::new(job.spill.clone()),
             tables: tables.clone(),
             source_uuid: source_uuid.to_owned(),
             last_changes: HashMap::new(),
@@ -245,6 +247,16 @@ impl LocalWrites {
         changes.any(|gtid| !acknowledged.contains(gtid))
     }
 
+    /// Whether a local change that is not in `acknowledged` may have given this row the values that its children reference.
+    pub(super) async fn is_new_parent(&self, table: SchemaId, row: &Row, acknowledged: &TransactionSet) -> Result<bool, Error> {
+        let journal = self.journal.lock().await;
+        let parent = table_of(&journal.tables, table)?;
+        let key = key_of(&parent.schema, &parent.layout, row).map_err(|error| Error::bad_row(&parent.schema.name, error))?;
+        let Some(key) = key else { return Ok(true) };
+        let version = journal.new_parents.get(table, &key).map_err(as_target_error)?;
+        Ok(version.is_some_and(|version| !acknowledged.contains(&version.gtid)))
+    }
+
     /// Resolves a conflict between a change in `part` and a concurrent local write. Returns `None` if the source had already
     /// received all of the target's changes to the row.
     pub(crate) async fn resolve(
@@ -298,6 +310,7 @@ impl LocalWrites {
         let mut journal = self.journal.lock().await;
         journal.versions.forget(acknowledged);
         journal.applied.forget(acknowledged);
+        journal.new_parents.forget(acknowledged);
     }
 }
 
@@ -420,6 +433,8 @@ struct Journal {
     /// The replicated rows that have since overwritten entries of `versions` on the target. Each row is stored under the GTID of
     /// the version that it replaced.
     applied: RowVersions,
+    /// The local transactions that gave rows the values that cascading keys reference. The rows themselves are omitted.
+    new_parents: RowVersions,
     /// The last local transaction that changed each table.
     last_changes: HashMap<SchemaId, TransactionId>,
     /// The last local transaction that may have cascaded to each table.
@@ -461,13 +476,26 @@ impl Journal {
 
     fn record_change(&mut self, change: &Change) -> Result<(), FlowError> {
         let table = change.table();
-        if let Some((gtid, _)) = &self.open {
+        let keys = key_changes(&self.tables, change)?;
+        if let Some((gtid, commit_us)) = &self.open {
             self.last_changes.insert(table, gtid.clone());
-            let parent = table_of(&self.tables, table)?;
-            if let Some((columns, reached)) = self.referenced.get(&table)
-                && cascade::is_cascading(change, columns, &parent.layout).unwrap_or(true)
-            {
-                self.last_cascades.extend(reached.iter().map(|child| (*child, gtid.clone())));
+            if let Some((columns, reached)) = self.referenced.get(&table) {
+                let is_cascading = cascade::is_cascading(change, columns, &table_of(&self.tables, table)?.layout).unwrap_or(true);
+                if is_cascading {
+                    self.last_cascades.extend(reached.iter().map(|child| (*child, gtid.clone())));
+                }
+                if let Some(new) = keys
+                    .iter()
+                    .find(|key| key.after.is_some() && (is_cascading || key.before.is_none()))
+                {
+                    let version = RowVersion {
+                        gtid: gtid.clone(),
+                        commit_us: *commit_us,
+                        row: None,
+                        is_whole: false,
+                    };
+                    self.new_parents.put(table, &new.key, &version)?;
+                }
             }
         }
         for KeyChange {
@@ -475,7 +503,7 @@ impl Journal {
             after: row,
             is_whole,
             ..
-        } in key_changes(&self.tables, change)?
+        } in keys
         {
             if let Some((gtid, commit_us)) = self.open.clone() {
                 self.versions.put(

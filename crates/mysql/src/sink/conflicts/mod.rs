@@ -5,5 +5,7 @@ mod orphans;
 pub(crate) mod resolver;
 mod row_conflict;
 pub(crate) mod row_display;
+mod row_search;
 mod row_versions;
+mod row_writer;
 pub(crate) mod stale_tables;

@@ -27,7 +27,7 @@ use crate::sink::conflicts::local_writes::{
     ChangeKind, FollowStart, LocalWrites, key_changes, lock_keys, lock_statements, log_gap_error,
 };
 use crate::sink::conflicts::orphans;
-use crate::sink::conflicts::row_conflict::{RowConflict, RowWriter, StaleWrite};
+use crate::sink::conflicts::row_conflict::{RowConflict, RowResolver, StaleWrite};
 use crate::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::sink::rows::apply_session::GroupFailure;
@@ -233,15 +233,24 @@ impl<'a> ConflictResolver<'a> {
         let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
             return Ok(None);
         };
-        for (id, search) in orphans::searches(group, self.tables)? {
-            if self.committer.committed().resyncing(id).is_some()
-                || !self.committer.session().await?.session().exists(search).await?
+        let mut searches = orphans::searches(group, self.tables)?;
+        searches.retain(|search| self.committer.committed().resyncing(search.child()).is_none());
+        if searches.is_empty() {
+            return Ok(None);
+        }
+        let (owner, session, _) = self.committer.split().await?;
+        let mut lack_parents = Vec::new();
+        for search in &searches {
+            lack_parents.push(search.lacks_parent(session.session()).await?);
+        }
+        local.catch_up(&mut *owner.control().await?).await?;
+        for (search, lacks_parent) in searches.iter().zip(lack_parents) {
+            if local
+                .has_change_in_transit(search.child(), ChangeKind::Unlogged, acknowledged)
+                .await
+                && (lacks_parent || search.has_replaced_parent(session.session(), local, acknowledged).await?)
             {
-                continue;
-            }
-            local.catch_up(&mut *self.committer.owner().control().await?).await?;
-            if local.has_change_in_transit(id, ChangeKind::Unlogged, acknowledged).await {
-                return Ok(Some(self.tables.get(id)?.sql.name().clone()));
+                return Ok(Some(self.tables.get(search.child())?.sql.name().clone()));
             }
         }
         Ok(None)
@@ -542,7 +551,7 @@ impl<'a> ConflictResolver<'a> {
         while let Some(batch) = stride.batch() {
             self.committer.keep_alive()?;
             let is_as_expected = match &keys[batch] {
-                [(table, first)] => self.row_writer(*table).await?.lock(*table, first).await?,
+                [(table, first)] => self.row_resolver(*table).await?.lock(*table, first).await?,
                 batch => {
                     let statements = lock_keys(batch, self.tables, self.committer.limits().await?, RowCheck::Key)?;
                     self.try_batch(&statements).await?
@@ -576,7 +585,7 @@ impl<'a> ConflictResolver<'a> {
         for (resolved, touched) in keys {
             match resolved {
                 Some(resolved) => conflicts.push(
-                    self.row_writer(table)
+                    self.row_resolver(table)
                         .await?
                         .write_resolved(table, &touched, resolved)
                         .await?,
@@ -636,7 +645,7 @@ impl<'a> ConflictResolver<'a> {
             let is_compared = self.state.replayed_gtid.is_empty();
             let displacement = self.state.stale.get(self.committer, id).await?.displacement(is_compared);
             match self
-                .row_writer(change.table())
+                .row_resolver(change.table())
                 .await?
                 .apply_over_stale(change, &displacement)
                 .await?
@@ -668,7 +677,7 @@ impl<'a> ConflictResolver<'a> {
                 }
             }
         }
-        let Some(mut conflict) = self.row_writer(change.table()).await?.apply_one(change).await? else {
+        let Some(mut conflict) = self.row_resolver(change.table()).await?.apply_one(change).await? else {
             return Ok(true);
         };
         if conflict.kind == ConflictKind::Duplicate && conflict.resolution.outcome == OnConflict::Pause && !conflicts.is_paused {
@@ -690,7 +699,7 @@ impl<'a> ConflictResolver<'a> {
             .filter(|order| order.gtid.to_string() == self.state.replayed_gtid)
     }
 
-    async fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
+    async fn row_resolver(&mut self, table: SchemaId) -> Result<RowResolver<'_>, Error> {
         let policy = self.tables.policy();
         // In two-way replication, the policy applies only to concurrent changes. If any other conflict were resolved
         // automatically, the other site would not know about it, and the sites would diverge.
@@ -708,7 +717,7 @@ impl<'a> ConflictResolver<'a> {
             .any(|(gtid, _)| *gtid == self.state.replayed_gtid);
         let is_ordered = self.order().is_some();
         let (owner, session, progress) = self.committer.split().await?;
-        Ok(RowWriter {
+        Ok(RowResolver {
             bounded_tables: if is_ordered { &[] } else { &progress.get().tables },
             apply: session,
             owner,
@@ -742,6 +751,8 @@ impl<'a> ConflictResolver<'a> {
         {
             return Err(error);
         }
+        // An altered column may be the cause of the conflict.
+        self.committer.session().await?.check_written_tables().await?;
         self.committer.rollback().await?;
         let next = self.committer.committed().next();
         self.commit_resolved(conflicts, transaction, next, 0).await?;

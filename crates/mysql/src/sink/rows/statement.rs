@@ -249,6 +249,10 @@ impl TableSql {
         &self.table
     }
 
+    pub(crate) fn has_key(&self) -> bool {
+        self.table.schema.key.is_some()
+    }
+
     pub(crate) fn quoted_name(&self) -> &str {
         &self.name
     }
