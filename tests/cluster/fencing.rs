@@ -215,7 +215,7 @@ async fn already_applied_update_is_a_row_count_mismatch() {
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
-async fn row_count_check_in_a_later_packet_prevents_the_commit() {
+async fn wrong_row_count_prevents_the_commit_of_the_whole_group() {
     let fixture = TargetFixture::new("guard").await;
     let mut target = fixture.started("a").await;
     let error = target

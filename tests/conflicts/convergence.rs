@@ -266,22 +266,30 @@ fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
     sites.on_site(
         0,
         &[
-            "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
-            "INSERT INTO {}.t VALUES (1, ''), (2, ''), (3, ''), (4, '')",
+            "CREATE TABLE {}.child (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES t (id) ON DELETE CASCADE)",
+            "INSERT INTO {}.t VALUES (1, ''), (2, ''), (3, ''), (4, ''), (5, '')",
         ],
     );
     pair(&sites);
     write_concurrently(
         &sites,
         &["DELETE FROM {}.t WHERE id = 1", "UPDATE {}.t SET v = 'x' WHERE id = 2"],
-        &["INSERT INTO {}.child VALUES (2)"],
+        &["INSERT INTO {}.child VALUES (2, 2)"],
     );
     assert_eq!(sites.settled_row_count("child"), 1);
 
-    let deleted = "DELETE FROM {}.t WHERE id = 3";
-    let replaced = "DELETE FROM {}.t WHERE id = 4; INSERT INTO {}.t VALUES (4, '')";
-    for (id, removal) in [(3, deleted), (4, replaced)] {
-        write_concurrently(&sites, &[removal], &[&format!("INSERT INTO {{}}.child VALUES ({id})")]);
+    for (removal, attachment) in [
+        ("DELETE FROM {}.t WHERE id = 3", "INSERT INTO {}.child VALUES (3, 3)"),
+        (
+            "DELETE FROM {}.t WHERE id = 4; INSERT INTO {}.t VALUES (4, '')",
+            "INSERT INTO {}.child VALUES (4, 4)",
+        ),
+        (
+            "DELETE FROM {}.t WHERE id = 5",
+            "BEGIN; INSERT INTO {}.child VALUES (5, 5); UPDATE {}.child SET id = 6 WHERE id = 5; COMMIT",
+        ),
+    ] {
+        write_concurrently(&sites, &[removal], &[attachment]);
         let status = sites.await_job_state("1-0", "failed");
         let fix = status["failure"]["commands"][0].as_array().unwrap();
         sites.cli(

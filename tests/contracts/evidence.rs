@@ -615,10 +615,12 @@ fn p15_columns_that_are_altered_on_the_target_of_a_running_job_get_the_right_val
 fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() {
     for (source_type, target_type, value) in [
         ("ENUM('a', 'b')", "ENUM('b', 'a')", "a"),
+        ("ENUM('😀', '😁')", "ENUM('😁', '😀')", "😀"),
         ("SET('a', 'b')", "VARCHAR(9)", "b"),
         ("DECIMAL(6, 3)", "DECIMAL(6, 1)", "1.234"),
         ("TIME(3)", "TIME", "01:02:03.456"),
         ("DOUBLE", "DOUBLE(6, 1)", "1.25"),
+        ("VARCHAR(9)", "VARCHAR(1)", "a  "),
     ] {
         let table = format!("CREATE TABLE {{}}.t (id INT PRIMARY KEY, v {source_type})");
         let insert = |id| format!("INSERT INTO {{}}.t VALUES ({id}, '{value}')");
@@ -627,7 +629,7 @@ fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() 
         cluster.on_source(&[&insert(1)]);
         assert_rows(&cluster, &format!("1{value}"));
 
-        cluster.on_target(&[&format!("ALTER TABLE {{}}.t MODIFY v {target_type}")]);
+        cluster.on_target(&[&format!("SET sql_mode = ''; ALTER TABLE {{}}.t MODIFY v {target_type}")]);
         cluster.on_source(&[&insert(2)]);
         cluster.await_failure("PEER1315");
         assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1, "{target_type}");
@@ -658,4 +660,16 @@ fn p14_shard_with_the_old_order_of_members_is_resynchronized_after_its_own_chang
     cluster.on_source(&[&reorder("s2")]);
     cluster.run_suggested_commands();
     assert_rows(&cluster, "1a,2a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn member_that_the_server_misprints_is_not_an_altered_column() {
+    let cluster = cluster_with("misprint", &["CREATE TABLE {}.u (id INT PRIMARY KEY)"], "");
+    cluster.start_job();
+    cluster.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v ENUM('¥', 'a') CHARSET sjis)",
+        "INSERT INTO {}.t VALUES (1, 'a')",
+    ]);
+    assert_rows(&cluster, "1a");
 }

@@ -160,3 +160,18 @@ async fn value_that_load_data_would_alter_falls_back_to_insert() {
     let error = copying.copy().await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(2)");
 }
+
+#[tokio::test]
+#[ignore = "needs MySQL"]
+async fn text_is_converted_if_the_character_set_changes_during_the_copy() {
+    let table = "CREATE TABLE S.t (id INT PRIMARY KEY, v TEXT CHARSET utf8mb4)";
+    let mut copying = LoadFixture::of("load_charset", &[table, "INSERT INTO S.t VALUES (1, 'é')"]).await;
+    let table = format!("{}.t", copying.fixture.schema.base);
+    let mut conn = servers().target.conn().await;
+    conn.query_drop(format!("ALTER TABLE {table} MODIFY v TEXT CHARSET latin1"))
+        .await
+        .expect("altered");
+    assert_eq!(copying.copy().await.expect("committed"), 1);
+    let stored: Option<String> = conn.query_first(format!("SELECT v FROM {table}")).await.expect("read");
+    assert_eq!(stored.as_deref(), Some("é"));
+}

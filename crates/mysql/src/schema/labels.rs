@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools;
 use peer_schema::definition::literal::Literal;
 use peer_schema::definition::{ColumnDefinition, DataType};
 use peer_schema::quote;
@@ -45,19 +46,32 @@ pub(crate) fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
         .collect()
 }
 
-/// Replaces each doubtful label of `column` with the label that `expected` has in its position, if a server prints the two alike.
-pub(crate) fn assume(column: &mut ColumnDefinition, expected: &ColumnDefinition) {
+/// Whether a server prints two labels of the column alike, so that only `recover` reveals their order.
+pub(crate) fn are_ambiguous(column: &ColumnDefinition) -> bool {
+    let labels = column.data_type.labels();
+    !doubtful(column).into_iter().map(|at| labels[at].text()).all_unique()
+}
+
+/// Replaces each label of the printed `column` with the one that `expected` has in its position, if it may be a misprint of that label.
+/// Outside Unicode, even a character that can be stored may be printed as another.
+pub(crate) fn correct_misprints(column: &mut ColumnDefinition, expected: &ColumnDefinition) {
     let printable = |label: &Literal| {
         label
             .text()
             .replace(|character: char| character == '?' || character.len_utf8() > 3, "")
     };
-    let doubtful = doubtful(column);
+    let is_unicode = column.collation.as_ref().is_some_and(|own| own.charset().starts_with("utf"));
     let (DataType::Enum(members) | DataType::Set(members)) = &mut column.data_type else {
         return;
     };
-    for (at, (label, expected)) in members.iter_mut().zip(expected.data_type.labels()).enumerate() {
-        if doubtful.contains(&at) && !expected.text().is_ascii() && printable(label) == printable(expected) {
+    let labels = expected.data_type.labels();
+    for (label, expected) in members.iter_mut().zip(labels).filter(|(label, expected)| *label != *expected) {
+        let is_misprint = if is_unicode {
+            label.text().contains('?') && printable(label) == printable(expected)
+        } else {
+            !labels.contains(label)
+        };
+        if is_misprint && !expected.text().is_ascii() {
             label.clone_from(expected);
         }
     }

@@ -67,9 +67,7 @@ pub fn stores_or_rejects(found: &ColumnKind, wanted: &ColumnKind) -> bool {
         | (VarBinary { .. } | Blob { .. }, VarBinary { .. } | Blob { .. })
         | (Bit { .. }, Bit { .. })
         | (Float, Double)
-        | (Date, DateTime { .. })
-        // Only trailing spaces that exceed the column's length are dropped.
-        | (VarChar { .. } | Text { .. }, VarChar { .. } | Text { .. }) => true,
+        | (Date, DateTime { .. }) => true,
         (Decimal { scale: digits, .. }, Decimal { scale: stored, .. })
         | (Time { fsp: digits }, Time { fsp: stored })
         | (DateTime { fsp: digits }, DateTime { fsp: stored })
@@ -77,7 +75,8 @@ pub fn stores_or_rejects(found: &ColumnKind, wanted: &ColumnKind) -> bool {
         (Enum { members }, Enum { members: stored }) | (Set { members }, Set { members: stored }) => {
             members.iter().zip(stored).all(|(member, stored)| member == stored)
         }
-        _ => wanted == found || is_vector_pair(wanted, found),
+        // A shorter string would drop trailing spaces.
+        _ => can_store(found, wanted) || is_vector_pair(wanted, found),
     }
 }
 
@@ -88,6 +87,15 @@ pub fn rounds_floats(found: &ColumnDefinition, wanted: &ColumnDefinition) -> boo
         _ => None,
     };
     scale(found).is_some_and(|stored| scale(wanted).is_none_or(|digits| stored < digits))
+}
+
+/// Describes each column of `found` that [`rounds_floats`].
+pub fn rounding_differences(wanted: &TableDefinition, found: &TableDefinition) -> impl Iterator<Item = String> {
+    let rounding = found
+        .columns
+        .iter()
+        .filter(|own| wanted.column(&own.name).is_some_and(|wanted| rounds_floats(own, wanted)));
+    rounding.map(|own| format!("column `{}` with fewer fractional digits than on the source", own.name))
 }
 
 /// The longest column that InnoDB can index in every row format.

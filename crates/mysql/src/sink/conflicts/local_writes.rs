@@ -118,6 +118,8 @@ pub(crate) enum ChangeKind {
 
 pub(crate) struct ResolvedChange {
     pub resolution: Resolution,
+    /// Whether both changes are [whole](KeyChange::is_whole).
+    pub are_whole: bool,
     /// The winning row; `None` if the row is to be deleted.
     pub winner: Option<Row>,
     /// The values that the row with this key may currently have, according to the binlog and the open transaction.
@@ -299,6 +301,7 @@ impl LocalWrites {
         };
         Ok(Some(ResolvedChange {
             resolution,
+            are_whole: local.is_whole && change.is_whole,
             winner,
             expected,
         }))

@@ -16,13 +16,69 @@ use peer_schema::table::SchemaId;
 use crate::canonical::{self, RowEncoder};
 use crate::error::Error;
 use crate::session::Session;
-use crate::sink::conflicts::local_writes::LocalWrites;
+use crate::sink::committed_progress::CommittedProgress;
+use crate::sink::conflicts::local_writes::{ChangeKind, LocalWrites};
 use crate::sink::conflicts::row_search::stored_values;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
 use crate::sink::target_tables::TargetTables;
 
+/// The parents of the rows that a group has written in the open transaction.
+pub(super) struct LockedParents<'a> {
+    /// Each search, and whether it has proved that every row has its only possible parent.
+    searches: Vec<(ParentSearch<'a>, bool)>,
+    acknowledged: Option<&'a TransactionSet>,
+}
+
+impl<'a> LockedParents<'a> {
+    pub(super) async fn lock(
+        session: &mut Session,
+        group: &'a Group,
+        tables: &'a TargetTables,
+        progress: &CommittedProgress,
+    ) -> Result<Self, Error> {
+        let are_traceable = group.changes_in_order().all(|(_, change)| is_traceable(change));
+        let mut locked = Vec::new();
+        for search in searches(group, tables)? {
+            if progress.resyncing(search.child).is_none() {
+                let has_parents = !search.lacks_parent(session).await? && are_traceable && search.has_unique_keys();
+                locked.push((search, has_parents));
+            }
+        }
+        Ok(Self {
+            searches: locked,
+            acknowledged: group.parts.first().and_then(|part| part.acknowledged.as_deref()),
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.searches.is_empty()
+    }
+
+    /// Returns a table with a row whose parent a local cascade may have removed. The other site will repeat that cascade on the row,
+    /// whereas this site would keep it. `local` must have caught up since the parents were locked.
+    pub(super) async fn find_orphaned_table(
+        &self,
+        session: &mut Session,
+        local: &LocalWrites,
+    ) -> Result<Option<&'a TableName>, Error> {
+        let Some(acknowledged) = self.acknowledged else {
+            return Ok(None);
+        };
+        for (search, has_parents) in &self.searches {
+            if local
+                .has_change_in_transit(search.child, ChangeKind::Unlogged, acknowledged)
+                .await
+                && (!has_parents || search.has_replaced_parent(session, local, acknowledged).await?)
+            {
+                return Ok(Some(search.child_sql.name()));
+            }
+        }
+        Ok(None)
+    }
+}
+
 /// The search for the parents of some written rows in one cascading key.
-pub(super) struct ParentSearch<'a> {
+struct ParentSearch<'a> {
     child: SchemaId,
     child_sql: &'a TableSql,
     parent: SchemaId,
@@ -33,12 +89,19 @@ pub(super) struct ParentSearch<'a> {
 }
 
 impl ParentSearch<'_> {
-    pub(super) fn child(&self) -> SchemaId {
-        self.child
+    /// Whether the child has a key, and references a unique key of the parent.
+    fn has_unique_keys(&self) -> bool {
+        let mut indexes = self.parent_sql.table().schema.definition.indexes.iter();
+        self.child_sql.has_key()
+            && indexes.any(|index| {
+                index.is_unique()
+                    && !index.is_functional()
+                    && index.columns().all(|name| has_name(&self.key.parent_columns, name))
+            })
     }
 
     /// Locks the parents that exist, as InnoDB's own check does, so that a later cascade finds the rows.
-    pub(super) async fn lacks_parent(&self, session: &mut Session) -> Result<bool, Error> {
+    async fn lacks_parent(&self, session: &mut Session) -> Result<bool, Error> {
         let columns = &self.key.columns;
         let has_parent = columns
             .iter()
@@ -59,8 +122,8 @@ impl ParentSearch<'_> {
         session.exists(sql).await
     }
 
-    /// Whether a row's parent is one that the source had not received, and has therefore replaced the one that the source meant.
-    pub(super) async fn has_replaced_parent(
+    /// Whether a row's parent is one that the source had not received, and may therefore have replaced the one that the source meant.
+    async fn has_replaced_parent(
         &self,
         session: &mut Session,
         local: &LocalWrites,
@@ -91,7 +154,7 @@ impl ParentSearch<'_> {
 }
 
 /// Returns the searches for the rows that a group attaches to a parent.
-pub(super) fn searches<'a>(group: &Group, tables: &'a TargetTables) -> Result<Vec<ParentSearch<'a>>, Error> {
+fn searches<'a>(group: &Group, tables: &'a TargetTables) -> Result<Vec<ParentSearch<'a>>, Error> {
     let mut by_table: BTreeMap<SchemaId, Vec<&Change>> = BTreeMap::new();
     for (_, change) in group.changes_in_order() {
         by_table.entry(change.table()).or_default().push(change);
@@ -121,7 +184,8 @@ pub(super) fn searches<'a>(group: &Group, tables: &'a TargetTables) -> Result<Ve
     Ok(searches)
 }
 
-/// Returns the condition for the row of a change; `None` unless the change gives that row a new value in `key`.
+/// Returns the condition for the row that a change leaves. Returns `None` if the row keeps its own key and its value in `key`, because a
+/// cascade to that row is then an ordinary conflict.
 fn attached_row(child: &TableSql, key: &ForeignKey, change: &Change) -> Result<Option<String>, Error> {
     let schema = &child.table().schema;
     let after = match change.plain() {
@@ -129,7 +193,11 @@ fn attached_row(child: &TableSql, key: &ForeignKey, change: &Change) -> Result<O
         Change::Update { before, after, .. } => {
             let old = child.split(before)?;
             let new = child.split(after)?;
-            if !(0..old.len()).any(|at| old[at] != new[at] && has_name(&key.columns, &schema.columns[at].name)) {
+            let is_identifying = |at: usize| {
+                schema.key.as_ref().is_none_or(|own| own.columns.contains(&at))
+                    || has_name(&key.columns, &schema.columns[at].name)
+            };
+            if !(0..old.len()).any(|at| old[at] != new[at] && is_identifying(at)) {
                 return Ok(None);
             }
             after
@@ -145,12 +213,17 @@ fn attached_row(child: &TableSql, key: &ForeignKey, change: &Change) -> Result<O
     }
 }
 
+/// Whether a change shows the key of every row that it leaves.
+fn is_traceable(change: &Change) -> bool {
+    matches!(change, Change::Insert { .. } | Change::Update { .. }) || change.images().1.is_none()
+}
+
 pub(super) fn error(table: &TableName) -> Error {
     let diagnostic = Diagnostic::new(
         ErrorCode::Unsuitable,
         format!("table {table} on the target"),
-        "a row from the source whose parent the target's site has concurrently deleted or given another key",
-        "a row with a parent, because the foreign key cascades to it on the source",
+        "a row from the source whose parent the target's site has concurrently deleted, replaced or given another key",
+        "an unchanged parent, because the foreign key cascades to the row on the source",
         Remedy::ResyncTable,
     );
     Error::refused(diagnostic.with_table(table))

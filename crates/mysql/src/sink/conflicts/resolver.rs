@@ -17,7 +17,6 @@ use peer_replication::ids::Seq;
 use peer_replication::job::ResolveRequest;
 use peer_replication::stream::{BinlogPosition, CopyRow, ProgressEdit, ResyncStep, TransactionSet, TxnPart};
 use peer_schema::row::Change;
-use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 
 use crate::error::{Error, StartOver};
@@ -26,7 +25,7 @@ use crate::sink::committer::{Committer, LOCK_ATTEMPTS};
 use crate::sink::conflicts::local_writes::{
     ChangeKind, FollowStart, LocalWrites, key_changes, lock_keys, lock_statements, log_gap_error,
 };
-use crate::sink::conflicts::orphans;
+use crate::sink::conflicts::orphans::{self, LockedParents};
 use crate::sink::conflicts::row_conflict::{RowConflict, RowResolver, StaleWrite};
 use crate::sink::conflicts::stale_tables::{StaleTable, StaleTables};
 use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
@@ -213,47 +212,32 @@ impl<'a> ConflictResolver<'a> {
         let Some(local) = &mut self.state.local_writes else {
             return Ok(());
         };
-        let locks = lock_statements(group, self.tables, self.committer.limits().await?).map_err(GroupFailure::Other)?;
-        self.committer.session().await?.execute(&locks).await?;
-        local
-            .catch_up(&mut *self.committer.owner().control().await?)
-            .await
-            .map_err(GroupFailure::Other)?;
-        if local.collides(group).await.map_err(GroupFailure::Other)? || self.find_orphaned_table(group).await?.is_some() {
+        let (owner, session, progress) = self.committer.split().await?;
+        session
+            .execute(&lock_statements(group, self.tables, session.limits())?)
+            .await?;
+        let parents = LockedParents::lock(session.session(), group, self.tables, progress).await?;
+        local.catch_up(&mut *owner.control().await?).await?;
+        if local.collides(group).await? || parents.find_orphaned_table(session.session(), local).await?.is_some() {
             Err(GroupFailure::NEEDS_REPLAY)
         } else {
             Ok(())
         }
     }
 
-    /// Returns a table in which the group has written a row whose parent a local cascade may have removed. The other site will repeat
-    /// that cascade on the row, whereas this site would keep it. Call it after the group's statements have run.
-    async fn find_orphaned_table(&mut self, group: &Group) -> Result<Option<TableName>, Error> {
-        let acknowledged = group.parts.first().and_then(|part| part.acknowledged.as_deref());
-        let (Some(local), Some(acknowledged)) = (&mut self.state.local_writes, acknowledged) else {
-            return Ok(None);
+    /// Call this after the group's statements have run.
+    async fn require_no_orphans(&mut self, group: &Group) -> Result<(), Error> {
+        let Some(local) = &mut self.state.local_writes else {
+            return Ok(());
         };
-        let mut searches = orphans::searches(group, self.tables)?;
-        searches.retain(|search| self.committer.committed().resyncing(search.child()).is_none());
-        if searches.is_empty() {
-            return Ok(None);
-        }
-        let (owner, session, _) = self.committer.split().await?;
-        let mut lack_parents = Vec::new();
-        for search in &searches {
-            lack_parents.push(search.lacks_parent(session.session()).await?);
+        let (owner, session, progress) = self.committer.split().await?;
+        let parents = LockedParents::lock(session.session(), group, self.tables, progress).await?;
+        if parents.is_empty() {
+            return Ok(());
         }
         local.catch_up(&mut *owner.control().await?).await?;
-        for (search, lacks_parent) in searches.iter().zip(lack_parents) {
-            if local
-                .has_change_in_transit(search.child(), ChangeKind::Unlogged, acknowledged)
-                .await
-                && (lacks_parent || search.has_replaced_parent(session.session(), local, acknowledged).await?)
-            {
-                return Ok(Some(self.tables.get(search.child())?.sql.name().clone()));
-            }
-        }
-        Ok(None)
+        let orphaned = parents.find_orphaned_table(session.session(), local).await?;
+        orphaned.map_or(Ok(()), |table| Err(orphans::error(table)))
     }
 
     /// Like `Committer::try_commit`, but checks the target's own changes before the COMMIT.
@@ -496,9 +480,7 @@ impl<'a> ConflictResolver<'a> {
             }
         }
         self.write_batches(&run, conflicts).await?;
-        self.find_orphaned_table(group)
-            .await?
-            .map_or(Ok(()), |table| Err(orphans::error(&table)))
+        self.require_no_orphans(group).await
     }
 
     async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
@@ -635,7 +617,7 @@ impl<'a> ConflictResolver<'a> {
         let conflict = conflicts.kept.back().filter(|_| conflicts.count > earlier_conflicts);
         if conflict.is_none_or(|conflict| conflict.resolution.outcome != OnConflict::TargetWins) {
             let uncompared = self.committer.committed().uncompared_tables();
-            cascade.run(self.committer.session().await?.session(), &uncompared).await?;
+            self.committer.session().await?.run_cascade(&cascade, &uncompared).await?;
         }
         Ok(is_clean)
     }

@@ -254,7 +254,9 @@ pub(super) async fn stored_values(session: &mut Session, sql: String) -> Result<
         .with_timeout(INSPECTION_TIMEOUT, "the search for the conflicting row", async |conn| {
             conn.exec(sql, ()).await
         })
-        .await?;
-    session.execute("SET SESSION character_set_results = utf8mb4").await?;
-    Ok(rows.into_iter().map(mysql_async::Row::unwrap).collect())
+        .await;
+    if !rows.as_ref().is_err_and(Error::is_connection_gone) {
+        session.execute("SET SESSION character_set_results = utf8mb4").await?;
+    }
+    Ok(rows?.into_iter().map(mysql_async::Row::unwrap).collect())
 }

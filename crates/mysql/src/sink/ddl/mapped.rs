@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::table::compatibility::rounding_differences;
 use peer_schema::table::reshape::name_after;
 use peer_schema::table::target_table::staging_name;
 use peer_schema::table::{MappedColumn, TableSchema};
@@ -28,6 +29,9 @@ pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema
     }
     if before.key_names() != after.key_names() {
         return Err(impossible("the table's key changes".into()));
+    }
+    if let Some(difference) = rounding_differences(&after.definition, &before.definition).next() {
+        return Err(impossible(format!("the target would have {difference}")));
     }
     let mut left = left_out(before, intent);
     for column in &after.columns {

@@ -4,14 +4,12 @@
 //! Used by `apply_session`. It fails closed: if the epoch has changed, the fence or progress row is missing, or progress has a
 //! different commit number, the statement fails in any sql_mode and the COMMIT after it is not executed.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use peer_replication::ids::{Epoch, JobId, Seq};
 use peer_replication::stream::{BinlogPosition, Origin};
 use peer_schema::quote;
 
-use crate::flavor::Flavor;
 use crate::sink::ownership::fence_row::IS_FENCED;
 use crate::sink::ownership::meta::{Meta, job_values};
 
@@ -83,15 +81,5 @@ pub(crate) fn origin_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     format!(
         "INSERT INTO {table} (job, incarnation, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, source_commit_us) \
          VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND incarnation = {NUMBER}"
-    )
-}
-
-/// Returns a statement that fails if the previous statement did not affect `expected` rows. It avoids `DO`, because MariaDB
-/// ignores errors in a `DO` statement.
-pub(crate) fn guard_statement(expected: RangeInclusive<u64>, flavor: Flavor) -> String {
-    let (min, max) = expected.into_inner();
-    format!(
-        "SET @peer_guard = IF(ROW_COUNT() BETWEEN {min} AND {max}, 1, {})",
-        flavor.failing_expression()
     )
 }

@@ -216,7 +216,8 @@ fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<
     let table = expected_table(wanted, &found.columns, flavor);
     let columns = flavor.stored_columns(&table.on_target().columns);
     let existing = compatibility::in_required_order(found.columns.clone(), &columns, wanted.kind);
-    let mismatches = compatibility::column_differences(&columns, &existing, &found.definition.required_columns());
+    let mut mismatches = compatibility::column_differences(&columns, &existing, &found.definition.required_columns());
+    mismatches.extend(compatibility::rounding_differences(&table.definition, &found.definition));
     if !mismatches.is_empty() {
         return mismatches;
     }

@@ -10,13 +10,14 @@ use std::time::Duration;
 use itertools::Itertools;
 use peer_replication::apply::GroupTable;
 use peer_replication::diagnostic::{Action, Side};
+use peer_schema::table::SchemaId;
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::flavor::FAILING_EXPRESSION;
+use crate::flavor::{FAILING_EXPRESSION, Flavor};
 use crate::session::{CALL_TIMEOUT, Session};
 use crate::session_settings::SessionPurpose;
-use crate::sink::ownership::progress_commit::{COMMIT_TIMEOUT, guard_statement};
+use crate::sink::ownership::progress_commit::COMMIT_TIMEOUT;
 use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
 use crate::sink::rows::load_data;
 use crate::sink::rows::packet::{CHANGES_SETTINGS, Packet, PacketError, ROWS_TIMEOUT};
@@ -72,7 +73,7 @@ pub(crate) enum GroupFailure {
     Statement {
         at: usize,
         error: Option<Error>,
-        /// The affected rows, if the client checked the count.
+        /// The affected rows, if their number is wrong.
         found: Option<u64>,
     },
     Other(Error),
@@ -108,6 +109,14 @@ fn needs_own_packet(statement: &CheckedStatement) -> bool {
     is_row_event(statement)
         || statement.empty_enums > 0
         || (statement.expected == ANY_COUNT && statement.key.is_none() && statement.row_limit.is_none())
+}
+
+/// Returns a statement that fails if the previous one has reached its row limit. MariaDB would ignore the error in a `DO` statement.
+fn guard_statement(row_limit: u64, flavor: Flavor) -> String {
+    format!(
+        "SET @peer_guard = IF(ROW_COUNT() < {row_limit}, 1, {})",
+        flavor.failing_expression()
+    )
 }
 
 fn is_failed_guard(error: &Error) -> bool {
@@ -246,9 +255,14 @@ impl ApplySession {
         outcome
     }
 
-    /// Records that the open transaction has written rows with SQL that did not go through `execute`.
-    pub(super) fn record_write(&mut self, table: &Arc<GroupTable>) {
-        self.written.record(table, WriteFormat::Sql);
+    /// Records a write of the open transaction that does not go through `execute`.
+    pub(super) fn record_write(&mut self, table: &Arc<GroupTable>, format: WriteFormat) {
+        self.written.record(table, format);
+    }
+
+    /// See [`PreparedCascade::run`].
+    pub(crate) async fn run_cascade(&mut self, cascade: &PreparedCascade<'_>, uncompared: &[SchemaId]) -> Result<(), Error> {
+        cascade.run(&mut self.session, &mut self.written, uncompared).await
     }
 
     /// Checks the tables that have been written so far, which `commit_open` would otherwise do. The transaction must not roll back to a
@@ -286,7 +300,7 @@ impl ApplySession {
                 let preparing = PreparedCascade::prepare(&mut self.session, parents.keys(), &statement.table, parents.changes());
                 let cascade = Box::pin(preparing).await.map_err(failed)?;
                 self.flush(&mut own.collect()).await?;
-                cascade.run(&mut self.session, &[]).await.map_err(failed)?;
+                self.run_cascade(&cascade, &[]).await.map_err(failed)?;
             }
         }
         self.flush(&mut pending).await
@@ -332,7 +346,7 @@ impl ApplySession {
             packet.push(&statement.sql);
             roles.push(Role::Row(sent));
             if let Some(limit) = statement.row_limit {
-                packet.push(&guard_statement(0..=limit - 1, self.session.flavor()));
+                packet.push(&guard_statement(limit, self.session.flavor()));
                 roles.push(Role::Guard(sent));
                 // Each such statement may change as many rows as a whole group.
                 timeout += CALL_TIMEOUT;

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
+use crate::sink::rows::written_tables::WriteFormat;
 use crate::sink::target_tables::TargetTable;
 
 /// Maximum number of rows whose SQL statements are held in memory at once.
@@ -91,7 +92,7 @@ pub(crate) fn weight(chunk: &Chunk) -> u64 {
 /// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
 /// failing.
 async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
-    session.record_write(table.table());
+    session.record_write(table.table(), WriteFormat::LoadData);
     let mut values = Vec::new();
     let mut at = 0;
     while at < chunk.rows.len() {
@@ -109,6 +110,7 @@ async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, state
             return Ok(false);
         }
     }
+    session.check_written_tables().await?;
     Ok(true)
 }
 

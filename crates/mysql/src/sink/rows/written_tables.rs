@@ -28,6 +28,8 @@ use crate::sink::rows::row_events::have_same_layout;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WriteFormat {
     Sql,
+    /// The server does not convert the character sets of loaded strings.
+    LoadData,
     /// Events address columns by position, and fire no triggers.
     RowEvents,
 }
@@ -80,7 +82,7 @@ impl WrittenTables {
     /// Checks each table once per transaction.
     ///
     /// # Errors
-    /// `StartOver` if a table must be written with SQL instead of row events, and `Unsuitable` if SQL may have stored other values too.
+    /// `StartOver` if a table must be written with SQL instead, and `Unsuitable` if even SQL could change its values.
     pub(super) async fn check(&mut self, session: &mut Session) -> Result<(), Error> {
         let unchecked: Vec<TableAddress> = self
             .open
@@ -130,6 +132,15 @@ impl WrittenTables {
         self.accepted.retain(|_, accepted| accepted.table.strong_count() > 0);
         for ((address, hash), actual) in new.into_iter().zip(definitions) {
             let WrittenTable { table, format, .. } = &self.open[&address];
+            // The hash would not show a new order of such labels.
+            if actual.columns.iter().any(labels::are_ambiguous)
+                && let Some((_, exact)) = inspect::known_definitions(session, std::slice::from_ref(&table.schema.name))
+                    .await?
+                    .pop_first()
+            {
+                check_definition(&table.schema, exact, *format)?;
+                continue;
+            }
             check_definition(&table.schema, actual, *format)?;
             self.accepted.insert(
                 address,
@@ -173,7 +184,7 @@ async fn definition_hashes(session: &mut Session, names: &[&TableName]) -> Resul
 fn check_definition(table: &TableSchema, mut actual: TableDefinition, format: WriteFormat) -> Result<(), Error> {
     for column in &mut actual.columns {
         if let Some(wanted) = table.definition.column(&column.name) {
-            labels::assume(column, wanted);
+            labels::correct_misprints(column, wanted);
         }
     }
     if format == WriteFormat::RowEvents && !have_same_layout(&Column::all(&actual), &table.columns) {
@@ -182,11 +193,15 @@ fn check_definition(table: &TableSchema, mut actual: TableDefinition, format: Wr
     for wanted in table.columns.iter().filter(|column| !column.is_generated) {
         // A statement that needs a missing column fails.
         let Some(column) = actual.column(&wanted.name) else { continue };
+        let stored = Column::from(column);
+        if format == WriteFormat::LoadData && wanted.charset.is_some() && stored.charset != wanted.charset {
+            return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
+        }
         let is_rounded = table
             .definition
             .column(&wanted.name)
             .is_some_and(|wanted| rounds_floats(column, wanted));
-        if is_rounded || !stores_or_rejects(&Column::from(column).kind, &wanted.kind) {
+        if is_rounded || !stores_or_rejects(&stored.kind, &wanted.kind) {
             return Err(lossy_column_error(
                 &table.name,
                 &column.sql(&actual.collation, actual.server.family),

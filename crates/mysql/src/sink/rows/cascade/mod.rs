@@ -26,6 +26,7 @@ use crate::session_settings::strict_mode;
 use crate::sink::rows::generated_zone::set_time_zone;
 use crate::sink::rows::packet::ROWS_TIMEOUT;
 use crate::sink::rows::statement::CheckedStatement;
+use crate::sink::rows::written_tables::{WriteFormat, WrittenTables};
 use crate::suggested_sql::rename_to_backup;
 
 /// Duplicate value in a unique key.
@@ -131,9 +132,15 @@ impl<'a> PreparedCascade<'a> {
 
     /// Changes the child rows, after their parents were written. A table in `uncompared` may reject its changes, because all its rows
     /// and those of its children have yet to be compared with the source.
-    pub(crate) async fn run(&self, session: &mut Session, uncompared: &[SchemaId]) -> Result<(), Error> {
+    pub(super) async fn run(
+        &self,
+        session: &mut Session,
+        written: &mut WrittenTables,
+        uncompared: &[SchemaId],
+    ) -> Result<(), Error> {
         let mut walk = Walk {
             session,
+            written,
             keys: self.keys,
             uncompared,
             is_row_by_row: self.keys.depends_on_row_order(self.impact.table()),
@@ -144,6 +151,7 @@ impl<'a> PreparedCascade<'a> {
 
 struct Walk<'a> {
     session: &'a mut Session,
+    written: &'a mut WrittenTables,
     keys: &'a CascadeKeys,
     uncompared: &'a [SchemaId],
     is_row_by_row: bool,
@@ -179,6 +187,7 @@ impl Walk<'_> {
             return Ok(());
         };
         let new_values = step.impact().new_values();
+        self.written.record(step.child(), WriteFormat::Sql);
         let is_last = self.keys.steps(step.impact()).is_empty();
         for condition in conditions {
             if let Some(kind) = self.keys.forbidding_kind(step) {

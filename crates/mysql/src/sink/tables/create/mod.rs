@@ -278,6 +278,7 @@ pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> R
     let wanted = session.flavor().stored_columns(&table.columns);
     let columns = compatibility::in_required_order(Column::all(&found), &wanted, table.contract().kind());
     let mut mismatches = compatibility::column_differences(&wanted, &columns, &found.required_columns());
+    mismatches.extend(compatibility::rounding_differences(&table.definition, &found));
     mismatches.extend(compatibility::key_difference(table, &found));
     Ok(mismatches)
 }
