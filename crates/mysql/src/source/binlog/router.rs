@@ -199,12 +199,17 @@ impl Router {
 
     /// Takes over the subscribers of a dump that is level with this one. `wake` is the signal of this router's dump.
     pub(crate) fn absorb(&mut self, other: &mut Self, wake: &Arc<Notify>) {
-        for subscriber in other.subscribers.drain(..).flatten() {
+        for subscriber in other.take_subscribers() {
             subscriber.queue.set_wake(Arc::clone(wake));
             self.subscribers.push(Some(subscriber));
         }
         self.subscribers.retain(Option::is_some);
         self.routes.clear();
+    }
+
+    /// Leaves the slots in place, because the dump may route more events before it ends.
+    fn take_subscribers(&mut self) -> impl Iterator<Item = Subscriber> {
+        self.subscribers.iter_mut().filter_map(Option::take)
     }
 
     /// Takes bytes of the dump. Call it before `push` with the item that they complete.
@@ -396,7 +401,7 @@ impl Router {
 
     /// Ends all subscriptions with an error, after the entries that precede it.
     pub(crate) fn fail(&mut self, error: &Error) {
-        for mut subscriber in self.subscribers.drain(..).flatten() {
+        for mut subscriber in self.take_subscribers() {
             subscriber.send_passed();
             subscriber.queue.push(Delivery::Failed(Box::new(error.clone())));
             subscriber.queue.send();
