@@ -616,6 +616,7 @@ fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() 
     for (source_type, target_type, value) in [
         ("ENUM('a', 'b')", "ENUM('b', 'a')", "a"),
         ("ENUM('😀', '😁')", "ENUM('😁', '😀')", "😀"),
+        ("ENUM('a', 'é') CHARSET latin1", "ENUM('a', 'x', 'é') CHARSET latin1", "é"),
         ("SET('a', 'b')", "VARCHAR(9)", "b"),
         ("DECIMAL(6, 3)", "DECIMAL(6, 1)", "1.234"),
         ("TIME(3)", "TIME", "01:02:03.456"),
@@ -671,5 +672,29 @@ fn member_that_the_server_misprints_is_not_an_altered_column() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v ENUM('¥', 'a') CHARSET sjis)",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
+    let rule = "table = \"t\"\nmerge = true";
+    let mut cluster = cluster_with(
+        "sharedgap",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)"],
+        rule,
+    );
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
+    set_rule(&mut cluster, &format!("{rule}\ncolumns = [\"id\", \"v\", \"w\"]"));
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1711");
+
+    set_rule(&mut cluster, rule);
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
     assert_rows(&cluster, "1a");
 }

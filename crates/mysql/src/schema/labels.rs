@@ -46,35 +46,46 @@ pub(crate) fn doubtful(column: &ColumnDefinition) -> BTreeSet<usize> {
         .collect()
 }
 
-/// Whether a server prints two labels of the column alike, so that only `recover` reveals their order.
-pub(crate) fn are_ambiguous(column: &ColumnDefinition) -> bool {
-    let labels = column.data_type.labels();
-    !doubtful(column).into_iter().map(|at| labels[at].text()).all_unique()
+/// Whether a label has characters that only `recover` reveals.
+pub(crate) fn have_supplementary_characters(column: &ColumnDefinition) -> bool {
+    column
+        .data_type
+        .labels()
+        .iter()
+        .any(|label| label.text().chars().any(|character| character.len_utf8() == 4))
 }
 
-/// Replaces each label of the printed `column` with the one that `expected` has in its position, if it may be a misprint of that label.
-/// Outside Unicode, even a character that can be stored may be printed as another.
-pub(crate) fn correct_misprints(column: &mut ColumnDefinition, expected: &ColumnDefinition) {
-    let printable = |label: &Literal| {
-        label
-            .text()
-            .replace(|character: char| character == '?' || character.len_utf8() > 3, "")
+/// Replaces the labels of the printed `column` with those of `expected`, as far as the server would print them alike.
+pub(crate) async fn correct_misprints(
+    session: &mut Session,
+    column: &mut ColumnDefinition,
+    expected: &ColumnDefinition,
+) -> Result<(), Error> {
+    let text = |label: &Literal| label.text().replace(char::REPLACEMENT_CHARACTER, "?");
+    let (DataType::Enum(members) | DataType::Set(members), Some(collation)) = (&mut column.data_type, &column.collation) else {
+        return Ok(());
     };
-    let is_unicode = column.collation.as_ref().is_some_and(|own| own.charset().starts_with("utf"));
-    let (DataType::Enum(members) | DataType::Set(members)) = &mut column.data_type else {
-        return;
-    };
-    let labels = expected.data_type.labels();
-    for (label, expected) in members.iter_mut().zip(labels).filter(|(label, expected)| *label != *expected) {
-        let is_misprint = if is_unicode {
-            label.text().contains('?') && printable(label) == printable(expected)
-        } else {
-            !labels.contains(label)
-        };
-        if is_misprint && !expected.text().is_ascii() {
-            label.clone_from(expected);
+    let charset = quote::identifier(collation.charset());
+    for (label, expected) in members
+        .iter_mut()
+        .zip(expected.data_type.labels())
+        .filter(|(label, expected)| *label != *expected)
+    {
+        let sql = format!(
+            "SELECT CONVERT(CONVERT({} USING {charset}) USING utf8mb4)",
+            quote::text(&text(expected))
+        );
+        let stored = session.first::<Option<String>>(sql).await?.flatten();
+        if stored.map(|stored| printed(&stored)) != Some(text(label)) {
+            break;
         }
+        label.clone_from(expected);
     }
+    Ok(())
+}
+
+fn printed(label: &str) -> String {
+    label.replace(|character: char| character.len_utf8() == 4, "?")
 }
 
 /// Replaces the printed labels of the column by the real ones. Sends no query unless a label contains `?`.
@@ -132,9 +143,7 @@ impl Recovery<'_> {
             found => found?,
         };
         for (at, label) in found {
-            if self.members.get(at) == Some(&Literal::Text(label.replace(|own: char| own.len_utf8() == 4, "?")))
-                && self.doubtful.remove(&at)
-            {
+            if self.members.get(at) == Some(&Literal::Text(printed(&label))) && self.doubtful.remove(&at) {
                 self.members[at] = Literal::Text(label);
             }
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
+use peer_replication::contract::{Reaction, TableEvent, Tenancy};
 use peer_replication::ddl::mask_guard;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
@@ -17,7 +18,7 @@ use peer_replication::stream::{
 };
 use peer_schema::definition::compare::is_unchanged;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableKind, TableSchema, TargetRole};
+use peer_schema::table::TableSchema;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -248,22 +249,19 @@ impl ScopeLookup {
         })
     }
 
-    /// Fails if skipping a table's backlog would omit rows that the target should keep, and no operator has asked for that.
+    /// Fails if skipping a table's backlog would lose changes that a resynchronization cannot replace, and no operator has asked for that.
     fn require_skippable(&self, name: &TableName) -> Result<(), Error> {
-        let kind = self
+        let on_surplus = self
             .known_without_request(name)
-            .map(|table| TableKind::from_rule(table, TargetRole::Replica));
-        if !matches!(
-            kind,
-            Some(TableKind::Archive | TableKind::SoftDeleteArchive | TableKind::SharedArchive)
-        ) {
+            .map(|table| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow));
+        if matches!(on_surplus, None | Some(Reaction::Apply)) {
             return Ok(());
         }
         Err(Error::refused(Diagnostic::new(
             ErrorCode::IncompatibleUpdate,
             format!("table {name}"),
             "that the update needs the source's current definition of the table, and so would skip the table's backlog",
-            "no gap, because the target keeps the rows that are inserted and deleted in the backlog",
+            "no gap, because a resynchronization of this table cannot replace the backlog's inserts and deletes",
             Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up."),
         )))
     }

@@ -468,7 +468,8 @@ fn drop_column(table: &mut TableDefinition, name: &str) {
 
 /// Whether the type of `wide` can store every value of the type of `narrow`.
 fn stores(wide: &ColumnDefinition, narrow: &ColumnDefinition) -> bool {
-    if rounds_floats(wide, narrow) {
+    // As with DECIMAL, another scale is a conversion.
+    if rounds_floats(wide, narrow) || rounds_floats(narrow, wide) {
         return false;
     }
     let [wide, narrow] = [wide, narrow].map(Column::from);

@@ -129,3 +129,9 @@ fn old_column_stays_if_any_shard_is_an_archive() {
     shards.alter(0, "CHANGE a b INT").unwrap();
     assert_eq!(shards.alter(1, "CHANGE a b INT").unwrap().retired_columns, ["a"]);
 }
+
+#[test]
+fn another_scale_of_a_float_is_a_conversion() {
+    assert!(Shards::new("v DOUBLE").alter(0, "MODIFY v DOUBLE(8, 1)").is_none());
+    assert!(Shards::new("v FLOAT(8, 1)").alter(0, "MODIFY v FLOAT(8, 3)").is_none());
+}

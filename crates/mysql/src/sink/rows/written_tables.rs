@@ -130,18 +130,34 @@ impl WrittenTables {
         let names: Vec<&TableName> = new.iter().map(|(address, _)| self.name(*address)).collect();
         let definitions = inspect::printed_definitions(session, &names).await?;
         self.accepted.retain(|_, accepted| accepted.table.strong_count() > 0);
-        for ((address, hash), actual) in new.into_iter().zip(definitions) {
+        for ((address, hash), printed) in new.into_iter().zip(definitions) {
             let WrittenTable { table, format, .. } = &self.open[&address];
-            // The hash would not show a new order of such labels.
-            if actual.columns.iter().any(labels::are_ambiguous)
-                && let Some((_, exact)) = inspect::known_definitions(session, std::slice::from_ref(&table.schema.name))
-                    .await?
-                    .pop_first()
+            // The hash does not cover such characters, so they are read in every transaction if the server reveals them.
+            let exact = if table
+                .schema
+                .definition
+                .columns
+                .iter()
+                .any(labels::have_supplementary_characters)
             {
-                check_definition(&table.schema, exact, *format)?;
+                inspect::known_definitions(session, std::slice::from_ref(&table.schema.name))
+                    .await?
+                    .into_values()
+                    .next()
+            } else {
+                None
+            };
+            let is_hashed = exact.is_none();
+            let mut actual = exact.unwrap_or(printed);
+            for column in &mut actual.columns {
+                if let Some(wanted) = table.schema.definition.column(&column.name) {
+                    labels::correct_misprints(session, column, wanted).await?;
+                }
+            }
+            check_definition(&table.schema, &actual, *format)?;
+            if !is_hashed {
                 continue;
             }
-            check_definition(&table.schema, actual, *format)?;
             self.accepted.insert(
                 address,
                 AcceptedDefinition {
@@ -181,13 +197,8 @@ async fn definition_hashes(session: &mut Session, names: &[&TableName]) -> Resul
     hashes.ok_or_else(|| session.unexpected("no definition of a written table", "a result of SHOW CREATE TABLE"))
 }
 
-fn check_definition(table: &TableSchema, mut actual: TableDefinition, format: WriteFormat) -> Result<(), Error> {
-    for column in &mut actual.columns {
-        if let Some(wanted) = table.definition.column(&column.name) {
-            labels::correct_misprints(column, wanted);
-        }
-    }
-    if format == WriteFormat::RowEvents && !have_same_layout(&Column::all(&actual), &table.columns) {
+fn check_definition(table: &TableSchema, actual: &TableDefinition, format: WriteFormat) -> Result<(), Error> {
+    if format == WriteFormat::RowEvents && !have_same_layout(&Column::all(actual), &table.columns) {
         return Err(Error::StartOver(StartOver::ColumnsAltered(table.name.clone())));
     }
     for wanted in table.columns.iter().filter(|column| !column.is_generated) {
