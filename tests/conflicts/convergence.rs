@@ -303,3 +303,45 @@ fn new_child_of_a_concurrently_deleted_parent_does_not_stay_on_one_site() {
         assert_eq!(first, second);
     }
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_cascading_conflict_is_merged_by_hand_and_skipped() {
+    let sites = TestCluster::builder("byhand").site_tables().one_peer().build();
+    let rows = "INSERT INTO {}.t VALUES (1, ''); INSERT INTO {}.child VALUES (1)";
+    sites.on_site(
+        0,
+        &[
+            "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+            rows,
+        ],
+    );
+    pair(&sites);
+    set_policies(&sites, ["newest", "newest"]);
+    write_concurrently(&sites, &["DELETE FROM {}.t"], &["UPDATE {}.t SET v = 'x'"]);
+    let failures = ["0-1", "1-0"].map(|job| (job, sites.await_job_state(job, "paused")["failure"].take()));
+
+    for site in [0, 1] {
+        sites.on_site(
+            site,
+            &[&format!(
+                "SET sql_log_bin = 0; DELETE FROM {{}}.t; {rows}; UPDATE {{}}.t SET v = 'x'"
+            )],
+        );
+    }
+    for (job, failure) in failures {
+        assert!(failure.to_string().contains("equal on both sites"), "{failure:#}");
+        for step in failure["action"]["continuation"].as_array().unwrap() {
+            let mut command = vec![step["verb"].as_str().unwrap(), job];
+            command.extend(
+                step["options"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .map(|word| word.as_str().unwrap()),
+            );
+            sites.cli(&command);
+        }
+    }
+    assert_eq!(sites.settled_row_count("child"), 1);
+}

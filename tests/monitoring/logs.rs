@@ -119,7 +119,7 @@ fn errors_with_values() -> Vec<Error> {
         row: Box::new(MismatchedRow {
             foreign_index: None,
             is_other_row_kept: false,
-            needs_policy: false,
+            needs_manual_merge: false,
             is_unique_violation: false,
             shards: None,
             table: peer_schema::sql::name::TableName::new("s", "t"),

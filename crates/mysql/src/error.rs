@@ -218,8 +218,8 @@ pub struct MismatchedRow {
     pub is_unique_violation: bool,
     /// Whether that row is archived or foreign, so that a resynchronization would leave it.
     pub is_other_row_kept: bool,
-    /// Whether both sites have changed the row in a way that an `on_conflict` policy would resolve.
-    pub needs_policy: bool,
+    /// Whether the sites of a pair have made changes that neither a policy nor a resynchronization can reconcile.
+    pub needs_manual_merge: bool,
     /// The unique key that rejects the row, if only the target has it.
     pub foreign_index: Option<String>,
     /// Names the shards that write to the table, if a duplicate may come from two of them.
@@ -243,9 +243,11 @@ impl MismatchedRow {
             ConflictKind::Concurrent => "was changed at the same time",
         };
         let fix = match self.kind {
-            ConflictKind::Concurrent if self.needs_policy => {
-                "choose an `on_conflict` policy for both jobs (docs/guides/two-way.md)".into()
+            _ if self.needs_manual_merge && !gtid.is_empty() => {
+                Action::manual("with sql_log_bin = 0, make the transaction's rows and their children equal on both sites")
+                    .then(Remedy::Skip)
             }
+            ConflictKind::Concurrent => "choose an `on_conflict` policy for both jobs (docs/guides/two-way.md)".into(),
             _ if self.shards.is_some() => Action::edit_job(format!("rename the target table, remove `merge`, and {ORIGIN_FIX}")),
             // A resynchronization would meet the same conflict again.
             _ if gtid.is_empty() || self.is_other_row_kept => "move the conflicting row out of the target table".into(),

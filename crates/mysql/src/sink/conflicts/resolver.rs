@@ -662,6 +662,7 @@ impl<'a> ConflictResolver<'a> {
         let Some(mut conflict) = self.row_resolver(change.table()).await?.apply_one(change).await? else {
             return Ok(true);
         };
+        conflict.needs_manual_merge = self.state.is_paired && self.committer.committed().resyncing(change.table()).is_some();
         if conflict.kind == ConflictKind::Duplicate && conflict.resolution.outcome == OnConflict::Pause && !conflicts.is_paused {
             let (owner, progress) = self.committer.owner_and_progress();
             conflict.shards = shared::colliding_shards(owner, &progress.get().tables, progress.table(change.table())?).await?;

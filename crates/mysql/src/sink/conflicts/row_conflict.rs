@@ -54,8 +54,8 @@ pub(crate) struct RowConflict {
     pub unique_violation: Option<String>,
     /// See `MismatchedRow::is_other_row_kept`.
     pub is_other_row_kept: bool,
-    /// See `MismatchedRow::needs_policy`.
-    pub needs_policy: bool,
+    /// See `MismatchedRow::needs_manual_merge`.
+    pub needs_manual_merge: bool,
     /// See `MismatchedRow::foreign_index`.
     pub foreign_index: Option<String>,
     /// See `MismatchedRow::shards`.
@@ -71,7 +71,7 @@ impl RowConflict {
             kind: self.kind,
             is_unique_violation: self.unique_violation.is_some(),
             is_other_row_kept: self.is_other_row_kept,
-            needs_policy: self.needs_policy,
+            needs_manual_merge: self.needs_manual_merge,
             foreign_index: self.foreign_index.clone(),
             shards: self.shards.clone(),
             operation: self.incoming.operation.clone(),
@@ -328,7 +328,7 @@ impl RowResolver<'_> {
         }
         Ok(RowConflict {
             resolution,
-            needs_policy: resolved.are_whole,
+            needs_manual_merge: !resolved.are_whole || kind != ConflictKind::Concurrent,
             ..self.conflict(kind, &change.to_change(table), &blocking)?
         })
     }
@@ -395,7 +395,7 @@ impl RowResolver<'_> {
             unique_violation: (kind == ConflictKind::Duplicate && (before.is_some() || !blocking.is_key_taken))
                 .then(|| blocking.duplicate_condition.clone().unwrap_or_else(|| "FALSE".into())),
             is_other_row_kept: false,
-            needs_policy: false,
+            needs_manual_merge: false,
             foreign_index: None,
             shards: None,
             found: own.chain(&blocking.duplicates).cloned().collect(),
