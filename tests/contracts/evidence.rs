@@ -698,3 +698,20 @@ fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
     cluster.job_command("restart");
     assert_rows(&cluster, "1a");
 }
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_gap_must_be_accepted_if_the_old_rule_no_longer_fits() {
+    let rule = |column| format!("table = \"t\"\ncolumns = [\"id\", \"v\", \"{column}\"]\n");
+    let mut cluster = cluster_with("acceptedgap", &[TABLE], &rule("n"));
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&["ALTER TABLE {}.t CHANGE n m INT", "INSERT INTO {}.t VALUES (1, 'a', 1)"]);
+    set_rule(&mut cluster, &(rule("m") + "merge = true"));
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1711");
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a");
+}

@@ -246,6 +246,7 @@ impl MismatchedRow {
             _ if self.needs_manual_merge && !gtid.is_empty() => {
                 Action::manual("with sql_log_bin = 0, make the transaction's rows and their children equal on both sites")
                     .then(Remedy::Skip)
+                    .note("Run `peer verify` afterwards.")
             }
             ConflictKind::Concurrent => "choose an `on_conflict` policy for both jobs (docs/guides/two-way.md)".into(),
             _ if self.shards.is_some() => Action::edit_job(format!("rename the target table, remove `merge`, and {ORIGIN_FIX}")),

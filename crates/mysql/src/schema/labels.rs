@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use itertools::Itertools;
 use peer_schema::definition::literal::Literal;
 use peer_schema::definition::{ColumnDefinition, DataType};
 use peer_schema::quote;
@@ -62,7 +61,7 @@ pub(crate) async fn correct_misprints(
     expected: &ColumnDefinition,
 ) -> Result<(), Error> {
     let text = |label: &Literal| label.text().replace(char::REPLACEMENT_CHARACTER, "?");
-    let (DataType::Enum(members) | DataType::Set(members), Some(collation)) = (&mut column.data_type, &column.collation) else {
+    let (DataType::Enum(members) | DataType::Set(members), Some(collation)) = (&mut column.data_type, &expected.collation) else {
         return Ok(());
     };
     let charset = quote::identifier(collation.charset());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use peer_replication::contract::{Reaction, TableEvent, Tenancy};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::JobSpec;
 use peer_replication::scope::{JobScope, ScopeEffect, TableLimits, TableSelector, with_map};
 use peer_replication::stream::{
@@ -195,7 +195,7 @@ impl ScopeLookup {
                 (Some(logged), _) => (logged, TransactionSet::default()),
                 (None, Some(present)) => {
                     if backlog > 0 {
-                        self.require_skippable(&name)?;
+                        self.require_skippable(present)?;
                     }
                     (present.clone(), read.executed.clone())
                 }
@@ -250,20 +250,31 @@ impl ScopeLookup {
     }
 
     /// Fails if skipping a table's backlog would lose changes that a resynchronization cannot replace, and no operator has asked for that.
-    fn require_skippable(&self, name: &TableName) -> Result<(), Error> {
-        let on_surplus = self
+    fn require_skippable(&self, present: &TableSchema) -> Result<(), Error> {
+        let name = &present.name;
+        let deletes_surplus =
+            |table: &TableSchema| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply;
+        if self
             .known_without_request(name)
-            .map(|table| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow));
-        if matches!(on_surplus, None | Some(Reaction::Apply)) {
+            .is_none_or(|known| deletes_surplus(known) && deletes_surplus(present))
+        {
             return Ok(());
         }
-        Err(Error::refused(Diagnostic::new(
-            ErrorCode::IncompatibleUpdate,
-            format!("table {name}"),
-            "that the update needs the source's current definition of the table, and so would skip the table's backlog",
-            "no gap, because a resynchronization of this table cannot replace the backlog's inserts and deletes",
-            Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up."),
-        )))
+        let fix = if with_map(present.clone(), &self.before.selector(), &[]).is_ok() {
+            Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up.")
+        } else {
+            Action::from(Remedy::ResyncTable).note("The table's backlog is lost, so rows that it deletes may remain.")
+        };
+        Err(Error::refused(
+            Diagnostic::new(
+                ErrorCode::IncompatibleUpdate,
+                format!("table {name}"),
+                "that the update needs the source's current definition of the table, and so would skip the table's backlog",
+                "no gap, because a resynchronization of this table cannot replace the backlog's inserts and deletes",
+                fix,
+            )
+            .with_table(present.target_name()),
+        ))
     }
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current
