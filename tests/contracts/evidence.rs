@@ -616,6 +616,7 @@ fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() 
     for (source_type, target_type, value) in [
         ("ENUM('a', 'b')", "ENUM('b', 'a')", "a"),
         ("ENUM('😀', '😁')", "ENUM('😁', '😀')", "😀"),
+        ("ENUM('😀', 'b')", "ENUM('?', 'b') CHARSET latin1", "😀"),
         ("ENUM('a', 'é') CHARSET latin1", "ENUM('a', 'x', 'é') CHARSET latin1", "é"),
         ("SET('a', 'b')", "VARCHAR(9)", "b"),
         ("DECIMAL(6, 3)", "DECIMAL(6, 1)", "1.234"),
@@ -675,6 +676,21 @@ fn member_that_the_server_misprints_is_not_an_altered_column() {
     assert_rows(&cluster, "1a");
 }
 
+/// Runs `backlog` while the job is paused, and lists a column that the job has not reached yet. The job must stop until that is undone.
+fn assert_update_cannot_skip(cluster: &mut TestCluster, rule: &str, backlog: &str) {
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[backlog, "ALTER TABLE {}.t ADD w INT"]);
+    set_rule(cluster, &format!("{rule}\ncolumns = [\"id\", \"v\", \"w\"]"));
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1711");
+
+    set_rule(cluster, rule);
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+}
+
 #[test]
 #[ignore = "needs MySQL"]
 fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
@@ -685,18 +701,31 @@ fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
         rule,
     );
     cluster.start_job();
-    cluster.job_command("pause");
-    cluster.await_state("paused");
-    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
-    set_rule(&mut cluster, &format!("{rule}\ncolumns = [\"id\", \"v\", \"w\"]"));
-    cluster.cli(&["submit", "--update", &cluster.file()]);
-    cluster.job_command("resume");
-    cluster.await_failure("PEER1711");
-
-    set_rule(&mut cluster, rule);
-    cluster.cli(&["submit", "--update", &cluster.file()]);
-    cluster.job_command("restart");
+    assert_update_cannot_skip(&mut cluster, rule, "DELETE FROM {}.t WHERE id = 2");
     assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_update_does_not_bypass_on_ddl() {
+    let rule = "table = \"t\"";
+    let mut cluster = cluster_with("policygap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
+    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
+    cluster.start_job();
+    assert_update_cannot_skip(&mut cluster, rule, "TRUNCATE {}.t");
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_update_does_not_skip_a_key_change_that_the_targets_own_column_must_follow() {
+    let rule = "table = \"t\"";
+    let mut cluster = cluster_with("owngap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = 7"]);
+    assert_update_cannot_skip(&mut cluster, rule, "UPDATE {}.t SET id = 2");
+    assert_rows(&cluster, "2a");
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
 }
 
 #[test]

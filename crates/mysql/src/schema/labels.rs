@@ -60,6 +60,10 @@ pub(crate) async fn correct_misprints(
     column: &mut ColumnDefinition,
     expected: &ColumnDefinition,
 ) -> Result<(), Error> {
+    // In another character set, a `?` may be all that is left of a character.
+    if column.collation.as_ref().map(|own| own.charset()) != expected.collation.as_ref().map(|own| own.charset()) {
+        return Ok(());
+    }
     let text = |label: &Literal| label.text().replace(char::REPLACEMENT_CHARACTER, "?");
     let (DataType::Enum(members) | DataType::Set(members), Some(collation)) = (&mut column.data_type, &expected.collation) else {
         return Ok(());

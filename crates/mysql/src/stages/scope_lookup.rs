@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
-use peer_replication::contract::{Reaction, TableEvent, Tenancy};
 use peer_replication::ddl::mask_guard;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::JobSpec;
+use peer_replication::job::backlog::{may_skip_for_update, update_gap_error};
 use peer_replication::scope::{JobScope, ScopeEffect, TableLimits, TableSelector, with_map};
 use peer_replication::stream::{
     AffectedTables, BinlogPosition, Position, PositionForm, Replacement, ScopeChange, TransactionSet,
@@ -251,30 +250,12 @@ impl ScopeLookup {
 
     /// Fails if skipping a table's backlog would lose changes that a resynchronization cannot replace, and no operator has asked for that.
     fn require_skippable(&self, present: &TableSchema) -> Result<(), Error> {
-        let name = &present.name;
-        let deletes_surplus =
-            |table: &TableSchema| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply;
-        if self
-            .known_without_request(name)
-            .is_none_or(|known| deletes_surplus(known) && deletes_surplus(present))
-        {
-            return Ok(());
+        match self.known_without_request(&present.name) {
+            Some(known) if !may_skip_for_update(&self.spec, known, present) => {
+                Err(Error::refused(update_gap_error(known, present, &self.before.selector())))
+            }
+            _ => Ok(()),
         }
-        let fix = if with_map(present.clone(), &self.before.selector(), &[]).is_ok() {
-            Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up.")
-        } else {
-            Action::from(Remedy::ResyncTable).note("The table's backlog is lost, so rows that it deletes may remain.")
-        };
-        Err(Error::refused(
-            Diagnostic::new(
-                ErrorCode::IncompatibleUpdate,
-                format!("table {name}"),
-                "that the update needs the source's current definition of the table, and so would skip the table's backlog",
-                "no gap, because a resynchronization of this table cannot replace the backlog's inserts and deletes",
-                fix,
-            )
-            .with_table(present.target_name()),
-        ))
     }
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current

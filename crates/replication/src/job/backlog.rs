@@ -1,13 +1,15 @@
-//! Decides when `peer resync JOB` skips the job's backlog instead of applying it (docs/algorithms/resync.md#backlog).
+//! Decides when `peer resync JOB` or an update of the job skips a backlog instead of applying it (docs/algorithms/resync.md#backlog).
 
 use peer_schema::table::{OnDelete, TableSchema};
 
 use crate::contract::{Reaction, TableEvent, Tenancy};
 use crate::ddl::policy::DdlPolicy;
 use crate::diagnostic::error_code::ErrorCode;
-use crate::diagnostic::{Diagnostic, Remedy};
+use crate::diagnostic::{Action, Diagnostic, Remedy};
 use crate::job::spec::JobSpec;
 use crate::scope::rule::TableRule;
+use crate::scope::selector::TableSelector;
+use crate::scope::table_map::with_map;
 use crate::stream::TransactionSet;
 
 /// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
@@ -102,15 +104,45 @@ impl RepeatedDamage {
 /// Whether the target only mirrors the source's current rows, so that a comparison has the same result as the backlog. The rules count
 /// as well as `tables`, because the backlog may create tables.
 fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
-    let deletes_surplus =
-        |table: &TableSchema| Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply;
     let is_mirror = |rule: &TableRule| !rule.merge && rule.transforms.on_delete == OnDelete::Apply;
-    spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl == DdlPolicy::default())
-        && spec.selection.skip.is_empty()
+    applies_every_change(spec)
         && spec.selection.rules.iter().all(is_mirror)
         && tables
             .iter()
             .all(|table| deletes_surplus(table) && table.transforms().mask.is_empty())
+}
+
+/// Whether an update that changes a table from `known` to `present` may skip its backlog. The sink also requires that the target table
+/// has no columns of its own, whose values follow their rows only through the backlog.
+pub fn may_skip_for_update(spec: &JobSpec, known: &TableSchema, present: &TableSchema) -> bool {
+    applies_every_change(spec) && deletes_surplus(known) && deletes_surplus(present)
+}
+
+/// Returns the error for an update that would have to skip the backlog of `present`, but may not.
+pub fn update_gap_error(known: &TableSchema, present: &TableSchema, old_rules: &TableSelector) -> Diagnostic {
+    // Undoing a new mask would send the values that it is meant to hide.
+    let can_undo = known.transforms().mask == present.transforms().mask && with_map(present.clone(), old_rules, &[]).is_ok();
+    let fix = if can_undo {
+        Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up.")
+    } else {
+        Action::from(Remedy::ResyncTable).note("This skips the table's backlog. First save what only the target has.")
+    };
+    Diagnostic::new(
+        ErrorCode::IncompatibleUpdate,
+        format!("table {}", present.name),
+        "that the update needs the source's current definition of the table, and so would skip the table's backlog",
+        "no gap, because a resynchronization of this table may not have the same result as the backlog",
+        fix,
+    )
+    .with_table(present.target_name())
+}
+
+fn applies_every_change(spec: &JobSpec) -> bool {
+    spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl == DdlPolicy::default()) && spec.selection.skip.is_empty()
+}
+
+fn deletes_surplus(table: &TableSchema) -> bool {
+    Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply
 }
 
 #[cfg(test)]
