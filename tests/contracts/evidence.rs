@@ -10,23 +10,23 @@ use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 use crate::support::wait::{has_applied, until};
 
-const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT)";
+pub(super) const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT)";
 const SHARDS: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nadd = { shard = { from = \"table\", origin = true } }";
 
-fn cluster_with(name: &str, statements: &[&str], rule: &str) -> TestCluster {
+pub(super) fn cluster_with(name: &str, statements: &[&str], rule: &str) -> TestCluster {
     let mut cluster = TestCluster::builder(name).one_peer().build();
     cluster.on_source(statements);
     set_rule(&mut cluster, rule);
     cluster
 }
 
-fn set_rule(cluster: &mut TestCluster, rule: &str) {
+pub(super) fn set_rule(cluster: &mut TestCluster, rule: &str) {
     cluster.job.extra = cluster.expand(&format!("[[tables]]\nschema = \"{{}}\"\n{rule}\n"));
 }
 
 /// Waits until the job is up to date, and checks the rows of `t` at that moment.
 #[track_caller]
-fn assert_rows(cluster: &TestCluster, expected: &str) {
+pub(super) fn assert_rows(cluster: &TestCluster, expected: &str) {
     let executed = cluster.runtime.block_on(cluster.source.executed());
     cluster.await_progress("the job is up to date", |status| {
         is_settled(status) && has_applied(status, &executed)
@@ -674,58 +674,6 @@ fn member_that_the_server_misprints_is_not_an_altered_column() {
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
     assert_rows(&cluster, "1a");
-}
-
-/// Runs `backlog` while the job is paused, and lists a column that the job has not reached yet. The job must stop until that is undone.
-fn assert_update_cannot_skip(cluster: &mut TestCluster, rule: &str, backlog: &str) {
-    cluster.job_command("pause");
-    cluster.await_state("paused");
-    cluster.on_source(&[backlog, "ALTER TABLE {}.t ADD w INT"]);
-    set_rule(cluster, &format!("{rule}\ncolumns = [\"id\", \"v\", \"w\"]"));
-    cluster.cli(&["submit", "--update", &cluster.file()]);
-    cluster.job_command("resume");
-    cluster.await_failure("PEER1711");
-
-    set_rule(cluster, rule);
-    cluster.cli(&["submit", "--update", &cluster.file()]);
-    cluster.job_command("restart");
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
-    let rule = "table = \"t\"\nmerge = true";
-    let mut cluster = cluster_with(
-        "sharedgap",
-        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)"],
-        rule,
-    );
-    cluster.start_job();
-    assert_update_cannot_skip(&mut cluster, rule, "DELETE FROM {}.t WHERE id = 2");
-    assert_rows(&cluster, "1a");
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn p15_update_does_not_bypass_on_ddl() {
-    let rule = "table = \"t\"";
-    let mut cluster = cluster_with("policygap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
-    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
-    cluster.start_job();
-    assert_update_cannot_skip(&mut cluster, rule, "TRUNCATE {}.t");
-    assert_rows(&cluster, "1a");
-}
-
-#[test]
-#[ignore = "needs MySQL"]
-fn p15_update_does_not_skip_a_key_change_that_the_targets_own_column_must_follow() {
-    let rule = "table = \"t\"";
-    let mut cluster = cluster_with("owngap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
-    cluster.start_job();
-    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = 7"]);
-    assert_update_cannot_skip(&mut cluster, rule, "UPDATE {}.t SET id = 2");
-    assert_rows(&cluster, "2a");
-    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
 }
 
 #[test]

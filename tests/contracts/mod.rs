@@ -2,6 +2,7 @@
 
 mod cell;
 mod evidence;
+mod gaps;
 mod reference;
 mod statements;
 mod topic;

@@ -10,6 +10,7 @@ use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkRepor
 use peer_flow::timer::ticker;
 use peer_replication::contract::{Reaction, TableEvent};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::backlog::UpdateGap;
 use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
 use peer_replication::job::{KindGroup, LargeTransaction};
 use peer_replication::stream::{
@@ -398,6 +399,9 @@ impl<'a> KafkaApplier<'a> {
 
     async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
         self.close_group().await?;
+        if let Some(gap) = UpdateGap::all(change, self.owner.progress()).first() {
+            return Err(gap.error("records that consumers can get only from the binary log").into());
+        }
         if change.restart.is_some() {
             self.owner.abandon_split_transactions();
         }

@@ -2,7 +2,8 @@
 //!
 //! A table that enters the job from outside is given the definition that it currently has on the source, which may be newer than
 //! the statement. The source's executed GTID set is recorded with the definition. The stream skips changes to the table from
-//! transactions in that set, because the copy includes them.
+//! transactions in that set, because the copy includes them. A table that the target already has skips nothing if its definition has
+//! not changed again.
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
@@ -18,9 +19,12 @@ use crate::error::Error;
 use crate::meta_schema;
 use crate::schema::inspect;
 use crate::session::Session;
-use crate::source::binlog::positions;
+use crate::source::binlog::{listing, logged_ddl, positions};
 use crate::source::session::{self, check_server};
 use crate::source::{definitions, tables};
+
+/// Maximum backlog that is searched for later changes to a table's definition. The stream waits during the search.
+const SEARCHED_BYTES_MAX: u64 = 256 << 20;
 
 /// Fills in what the binlog lacks: the definitions of tables that enter the job, and the schema's collation if it is unknown.
 /// Steps that create peer's own tables are discarded.
@@ -60,7 +64,44 @@ pub(crate) async fn complete(
                 .map(Box::new);
         }
     }
+    close_gaps(&mut session, ddl, tables).await?;
     session.close().await;
+    Ok(())
+}
+
+/// Lets the stream apply all later changes to those of `known` that were looked up, unless the backlog may change their definitions.
+async fn close_gaps(session: &mut Session, ddl: &mut Ddl, known: &[TableSchema]) -> Result<(), Error> {
+    let replacements: Vec<_> = ddl
+        .steps
+        .iter_mut()
+        .filter_map(|step| match step {
+            DdlStep::Replace { table, by } if known.iter().any(|known| known.name == *table) => by.as_mut(),
+            _ => None,
+        })
+        .collect();
+    if replacements.is_empty() {
+        return Ok(());
+    }
+    let files = listing::files(session).await?;
+    let bytes: u64 = files
+        .iter()
+        .skip_while(|(file, _)| *file != ddl.position.file)
+        .map(|(_, bytes)| bytes)
+        .sum();
+    if bytes.saturating_sub(ddl.position.offset) > SEARCHED_BYTES_MAX {
+        return Ok(());
+    }
+    let end = positions::binlog_end(session).await?;
+    let processed = TransactionSet::from_iter([ddl.gtid.clone()]);
+    let Some(statements) = logged_ddl::between(session, &ddl.position, &end, &processed).await? else {
+        return Ok(());
+    };
+    for by in replacements {
+        let names: Vec<&TableName> = by.table.definition.parents().into_iter().chain([&by.table.name]).collect();
+        if !statements.iter().any(|statement| statement.may_change(names.iter().copied())) {
+            by.since.clone_from(&processed);
+        }
+    }
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use peer_replication::ddl::mask_guard;
 use peer_replication::job::JobSpec;
-use peer_replication::job::backlog::{may_skip_for_update, update_gap_error};
+
 use peer_replication::scope::{JobScope, ScopeEffect, TableLimits, TableSelector, with_map};
 use peer_replication::stream::{
     AffectedTables, BinlogPosition, Position, PositionForm, Replacement, ScopeChange, TransactionSet,
@@ -192,12 +192,7 @@ impl ScopeLookup {
                 present,
             ) {
                 (Some(logged), _) => (logged, TransactionSet::default()),
-                (None, Some(present)) => {
-                    if backlog > 0 {
-                        self.require_skippable(present)?;
-                    }
-                    (present.clone(), read.executed.clone())
-                }
+                (None, Some(present)) => (present.clone(), read.executed.clone()),
                 (None, None) => continue,
             };
             copied.push(Replacement {
@@ -246,16 +241,6 @@ impl ScopeLookup {
             self.remapped(known, present).is_some_and(|new| new.map == known.map)
                 && (known.cascades.iter()).all(|cascade| !self.concerned.copied.contains(&cascade.parent))
         })
-    }
-
-    /// Fails if skipping a table's backlog would lose changes that a resynchronization cannot replace, and no operator has asked for that.
-    fn require_skippable(&self, present: &TableSchema) -> Result<(), Error> {
-        match self.known_without_request(&present.name) {
-            Some(known) if !may_skip_for_update(&self.spec, known, present) => {
-                Err(Error::refused(update_gap_error(known, present, &self.before.selector())))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current

@@ -52,6 +52,11 @@ impl DdlPolicy {
         matches!(self, Self::ByKind(actions) if actions.get(&kind) == Some(&DdlAction::Apply))
     }
 
+    /// Whether no kind of change is skipped or paused.
+    pub fn applies_all(&self) -> bool {
+        DdlKind::VARIANTS.iter().all(|kind| self.action(*kind) == DdlAction::Apply)
+    }
+
     /// Returns the action for a kind of change. `DropColumn` falls back to the action for `AlterTable` unless it has its own.
     pub fn action(&self, kind: DdlKind) -> DdlAction {
         match self {

@@ -2,15 +2,13 @@
 
 use peer_schema::table::{OnDelete, TableSchema};
 
-use crate::contract::{Reaction, TableEvent, Tenancy};
-use crate::ddl::policy::DdlPolicy;
+use crate::contract::holds_only_current_rows;
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Action, Diagnostic, Remedy};
 use crate::job::spec::JobSpec;
 use crate::scope::rule::TableRule;
-use crate::scope::selector::TableSelector;
-use crate::scope::table_map::with_map;
-use crate::stream::TransactionSet;
+use crate::scope::{JobScope, with_map};
+use crate::stream::{Progress, ScopeChange, TransactionSet};
 
 /// The errors that lie in the binary log or in the job's position, so that a job can continue only from a new position. After any
 /// other, it keeps its position, because an archive or Kafka needs the changes in between.
@@ -69,6 +67,56 @@ pub fn is_skipped_after(code: ErrorCode, remedy: Option<Remedy>, spec: &JobSpec,
     is_obstacle && !spec.scope().has_masks() && is_replaceable(spec, tables)
 }
 
+/// A table whose backlog an update of the job would skip, although no operator has asked to resynchronize it.
+#[derive(Debug)]
+pub struct UpdateGap<'a> {
+    pub known: &'a TableSchema,
+    /// The source's current definition, under the new rules.
+    pub present: &'a TableSchema,
+    old_scope: &'a JobScope,
+}
+
+impl<'a> UpdateGap<'a> {
+    pub fn all(change: &'a ScopeChange, before: &'a Progress) -> Vec<Self> {
+        let Some(old_scope) = before.scope.as_ref().filter(|_| change.restart.is_none()) else {
+            return Vec::new();
+        };
+        change
+            .copied
+            .iter()
+            .filter(|by| !by.since.is_subset_of(before.executed.gtids()) && !old_scope.is_older(&change.scope, &by.table.name))
+            .filter_map(|by| {
+                Some(Self {
+                    known: before.tables.iter().find(|known| known.name == by.table.name)?,
+                    present: &by.table,
+                    old_scope,
+                })
+            })
+            .collect()
+    }
+
+    /// Returns the error that refuses the gap. `at_risk` describes what could be lost.
+    pub fn error(&self, at_risk: &str) -> Diagnostic {
+        // Undoing a new mask would send the values that it is meant to hide.
+        let can_undo = self.known.transforms().mask == self.present.transforms().mask
+            && with_map(self.present.clone(), &self.old_scope.selector(), &[]).is_ok();
+        let fix = if can_undo {
+            Action::edit_job("undo the change to this table's entry")
+                .note("Repeat it after catching up. If this error recurs, resynchronize the table.")
+        } else {
+            Action::from(Remedy::ResyncTable).note("This skips the table's backlog. First save what only the target has.")
+        };
+        Diagnostic::new(
+            ErrorCode::IncompatibleUpdate,
+            format!("table {}", self.present.name),
+            "that the update needs the source's current definition of the table, and so would skip the table's backlog",
+            format!("no gap, because it could lose {at_risk}"),
+            fix,
+        )
+        .with_table(self.present.target_name())
+    }
+}
+
 /// Tells a corrupt binary log file from a faulty connection: only the file fails at the same place each time.
 #[derive(Debug, Default)]
 pub struct RepeatedDamage {
@@ -105,44 +153,12 @@ impl RepeatedDamage {
 /// as well as `tables`, because the backlog may create tables.
 fn is_replaceable(spec: &JobSpec, tables: &[TableSchema]) -> bool {
     let is_mirror = |rule: &TableRule| !rule.merge && rule.transforms.on_delete == OnDelete::Apply;
-    applies_every_change(spec)
+    spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl.applies_all())
+        && spec.selection.skip.is_empty()
         && spec.selection.rules.iter().all(is_mirror)
         && tables
             .iter()
-            .all(|table| deletes_surplus(table) && table.transforms().mask.is_empty())
-}
-
-/// Whether an update that changes a table from `known` to `present` may skip its backlog. The sink also requires that the target table
-/// has no columns of its own, whose values follow their rows only through the backlog.
-pub fn may_skip_for_update(spec: &JobSpec, known: &TableSchema, present: &TableSchema) -> bool {
-    applies_every_change(spec) && deletes_surplus(known) && deletes_surplus(present)
-}
-
-/// Returns the error for an update that would have to skip the backlog of `present`, but may not.
-pub fn update_gap_error(known: &TableSchema, present: &TableSchema, old_rules: &TableSelector) -> Diagnostic {
-    // Undoing a new mask would send the values that it is meant to hide.
-    let can_undo = known.transforms().mask == present.transforms().mask && with_map(present.clone(), old_rules, &[]).is_ok();
-    let fix = if can_undo {
-        Action::edit_job("undo the change to this table's entry").note("Repeat the change when the job has caught up.")
-    } else {
-        Action::from(Remedy::ResyncTable).note("This skips the table's backlog. First save what only the target has.")
-    };
-    Diagnostic::new(
-        ErrorCode::IncompatibleUpdate,
-        format!("table {}", present.name),
-        "that the update needs the source's current definition of the table, and so would skip the table's backlog",
-        "no gap, because a resynchronization of this table may not have the same result as the backlog",
-        fix,
-    )
-    .with_table(present.target_name())
-}
-
-fn applies_every_change(spec: &JobSpec) -> bool {
-    spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl == DdlPolicy::default()) && spec.selection.skip.is_empty()
-}
-
-fn deletes_surplus(table: &TableSchema) -> bool {
-    Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply
+            .all(|table| holds_only_current_rows(table) && table.transforms().mask.is_empty())
 }
 
 #[cfg(test)]

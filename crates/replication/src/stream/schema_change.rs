@@ -114,6 +114,18 @@ pub enum DdlResolution {
 }
 
 impl Ddl {
+    /// Returns the tables whose later changes the job would not apply to their target tables, each with the definition that replaces it.
+    /// That includes a table that is dropped by another statement than `DROP`.
+    pub fn gaps(&self) -> impl Iterator<Item = (&TableName, Option<&TableSchema>)> {
+        let statement = TransactionSet::from_iter([self.gtid.clone()]);
+        let is_drop = matches!(self.kind, DdlKind::DropTable | DdlKind::DropDatabase);
+        self.steps.iter().filter_map(move |step| match step {
+            DdlStep::Replace { table, by: Some(by) } if !by.since.is_subset_of(&statement) => Some((table, Some(&by.table))),
+            DdlStep::Replace { table, by: None } | DdlStep::Drop { table } if !is_drop => Some((table, None)),
+            _ => None,
+        })
+    }
+
     /// The statement for display: one line of at most 200 characters.
     pub fn excerpt(&self) -> Redactable {
         excerpt(&self.statement)
@@ -281,7 +293,7 @@ impl DdlStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     pub table: TableSchema,
-    /// The transactions that the source had executed at that time. Their changes to the table must not be applied.
+    /// The transactions whose changes to the table must not be applied, because they may use an older definition.
     pub since: TransactionSet,
     pub rows_estimate: Option<u64>,
 }

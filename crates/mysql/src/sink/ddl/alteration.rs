@@ -316,6 +316,23 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
     })
 }
 
+/// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.
+pub(super) fn staging_objection(at: &DdlContext) -> Option<Error> {
+    if at.mode != DdlMode::Skip || !matches!(at.ddl.kind, DdlKind::Truncate | DdlKind::DropColumn | DdlKind::AlterTable) {
+        return None;
+    }
+    let names = at.ddl.steps.iter().flat_map(DdlStep::tables);
+    let table = names
+        .filter_map(|name| at.outcome.table(name))
+        .find(|table| table.state.is_staged)?;
+    let reason = format!("a staging table replaces {}", table.target_name());
+    Some(loss_objection(
+        at,
+        &reason,
+        "the data that skipping this statement should keep",
+    ))
+}
+
 /// Describes what only the target has in a table that the source drops; `None` if nothing, or if `on_ddl` gives it up. The statement
 /// may be the last step of a manual swap, in which the source has lost nothing.
 pub(super) async fn discarded_by_drop(

@@ -4,6 +4,7 @@ mod alteration;
 pub(crate) mod context;
 pub(crate) mod dry_run;
 mod foreign_keys;
+mod gap;
 mod journal;
 mod mapped;
 pub(crate) mod pending_indexes;

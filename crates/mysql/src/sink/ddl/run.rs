@@ -28,6 +28,7 @@ use crate::session::Session;
 use crate::sink::committer::Committer;
 use crate::sink::ddl::alteration::{self, EarlierAttempts, TargetChange};
 use crate::sink::ddl::context::{DdlContext, DdlMode};
+use crate::sink::ddl::gap::Gap;
 use crate::sink::ddl::journal::{self, Intent, Marker};
 use crate::sink::ddl::steps::{StepPlan, Steps};
 use crate::sink::tables::ddl_session;
@@ -56,6 +57,7 @@ pub(crate) struct DdlRun {
     session: Session,
     marker: Marker,
     at: DdlContext,
+    gaps: Vec<Gap>,
     restarts: u64,
     /// Sequence number of the commit that wrote the intent to the journal, or 0 if no intent has been written yet.
     seq: Seq,
@@ -114,6 +116,10 @@ impl DdlRun {
             session,
             marker: Marker::new(&at.meta, &at.job),
             at,
+            gaps: ddl
+                .gaps()
+                .map(|(name, successor)| Gap::new(&progress.tables, name, successor))
+                .collect(),
             restarts: request.restarts,
             seq,
             attempt,
@@ -163,6 +169,15 @@ impl DdlRun {
         Ok((!losses.is_empty()).then(|| alteration::loss_objection(&self.at, "the table is gone", &losses.join(", and "))))
     }
 
+    async fn gap_objection(&mut self) -> Result<Option<Error>, Error> {
+        let mut losses = Vec::new();
+        for gap in &self.gaps {
+            losses.extend(gap.at_risk(&mut self.session, &self.at.policy).await?);
+        }
+        let reason = "the job cannot follow a table through the binary log";
+        Ok((!losses.is_empty()).then(|| alteration::loss_objection(&self.at, reason, &losses.join(", and "))))
+    }
+
     /// Records in the journal that the job is waiting for an operator for these reasons, unless that is already recorded.
     async fn record_pause(&mut self, new: &[ApprovalReason], committer: &mut Committer) -> Result<(), Error> {
         let (before, mut reasons) = match self.attempt.clone() {
@@ -203,9 +218,9 @@ impl DdlRun {
     async fn plan_steps(&mut self) -> Result<(), Error> {
         self.plan.is_renamed = self.renames() && self.attempt.is_begun() && self.marker.is_renamed(&mut self.session).await?;
         self.at.refresh_contracts(&mut self.session).await?;
-        let mut objection = alteration::replacement_objection(&self.at);
+        let mut objection = alteration::replacement_objection(&self.at).or_else(|| alteration::staging_objection(&self.at));
         if self.at.mode == DdlMode::Apply && !self.plan.is_renamed {
-            objection = self.decide_steps().await?.or(objection);
+            objection = self.decide_steps().await?.or(self.gap_objection().await?).or(objection);
         }
         let earlier = EarlierAttempts {
             attempt: &self.attempt,

@@ -8,14 +8,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peer_replication::contract::{ForeignParts, Occupancy, Reaction, surplus_reaction};
+use peer_replication::contract::{Occupancy, Reaction, surplus_reaction};
 use peer_replication::copy::deferred_indexes;
-use peer_replication::ddl::DdlAction;
+use peer_replication::ddl::{DdlAction, DdlPolicy};
 use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::ids::Seq;
-use peer_replication::job::backlog::update_gap_error;
+use peer_replication::job::backlog::UpdateGap;
 use peer_replication::resync::definition::without_skipped_columns;
-use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ProgressEdit, Replacement, ScopeChange};
+use peer_replication::stream::{CopyRow, DdlKind, ExistingRowsAction, Progress, ProgressEdit, ScopeChange};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{RowProvenance, TableSchema, TableState, TargetRole};
@@ -29,6 +29,7 @@ use crate::session::Session;
 use crate::session_settings::strict_mode;
 use crate::sink::committed_progress::NextProgress;
 use crate::sink::committer::Committer;
+use crate::sink::ddl::gap::Gap;
 use crate::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::sink::ddl::{foreign_keys, staging};
 use crate::sink::ownership::shared_store;
@@ -82,7 +83,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         registry.protected().check_writable(name).map_err(Error::unsuitable_because)?;
     }
     triggers::require_privilege(committer.owner(), &names).await?;
-    require_skippable_backlogs(&change, &before, committer).await?;
+    require_harmless_gaps(&change, &before, registry.on_ddl(), committer).await?;
     let locks = lock_merged_tables(&names, committer).await?;
     let is_restart = change.restart.is_some();
     let mut inside = Vec::new();
@@ -165,26 +166,18 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
     Ok(seq)
 }
 
-/// Fails if an update skips the backlog of a table that has columns of its own, unless an operator has asked to resynchronize it.
-async fn require_skippable_backlogs(change: &ScopeChange, before: &Progress, committer: &mut Committer) -> Result<(), Error> {
-    let Some(old_scope) = before.scope.as_ref().filter(|_| change.restart.is_none()) else {
-        return Ok(());
-    };
+async fn require_harmless_gaps(
+    change: &ScopeChange,
+    before: &Progress,
+    policy: &DdlPolicy,
+    committer: &mut Committer,
+) -> Result<(), Error> {
     let mut alive = KeepAlive::new();
-    for Replacement { table, since, .. } in &change.copied {
-        if since.is_subset_of(before.executed.gtids()) || old_scope.is_older(&change.scope, &table.name) {
-            continue;
-        }
-        let is_same = |known: &&TableSchema| known.name == table.name && known.has_same_destination(table);
-        let Some(known) = before.tables.iter().find(is_same) else {
-            continue;
-        };
+    for update in UpdateGap::all(change, before) {
         alive.ping_if_due(committer).await?;
-        let current = inspect::definition(&mut *committer.owner().control().await?, table.target_name()).await?;
-        let [old, new] = [known, table].map(TableSchema::live_target_definition);
-        let foreign = ForeignParts::new(known, &current.unwrap_or_default(), &[&old.definition, &new.definition]);
-        if !foreign.columns.is_empty() {
-            return Err(Error::refused(update_gap_error(known, table, &old_scope.selector())));
+        let gap = Gap::new(&before.tables, &update.known.name, Some(update.present));
+        if let Some(at_risk) = gap.at_risk(&mut *committer.owner().control().await?, policy).await? {
+            return Err(Error::refused(update.error(&at_risk)));
         }
     }
     Ok(())

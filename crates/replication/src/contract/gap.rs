@@ -1,0 +1,29 @@
+//! Decides what a gap endangers (docs/algorithms/contracts.md#gaps).
+//!
+//! A table has a gap if the job takes its definition from the source instead of the log, and so skips its changes up to that moment.
+
+use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
+
+use super::decision::{Reaction, TableEvent, Tenancy};
+
+/// Whether a resynchronization leaves the table with the same rows as the changes that it replaces.
+pub fn holds_only_current_rows(table: &TableSchema) -> bool {
+    Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply
+}
+
+/// Returns those of `tables` that miss changes if `name` has a gap: that table, and all that its cascades reach.
+pub fn affected_by_gap<'a>(tables: &'a [TableSchema], name: &TableName) -> Vec<&'a TableSchema> {
+    let mut affected: Vec<&TableSchema> = tables.iter().filter(|table| table.name == *name).collect();
+    let mut visited = 0;
+    while let Some(&parent) = affected.get(visited) {
+        for table in tables {
+            let is_child = table.definition.cascading_keys().any(|key| key.parent == parent.name);
+            if is_child && affected.iter().all(|known| known.name != table.name) {
+                affected.push(table);
+            }
+        }
+        visited += 1;
+    }
+    affected
+}

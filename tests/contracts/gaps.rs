@@ -1,0 +1,113 @@
+//! When a job may skip part of a table's changes (docs/algorithms/contracts.md#gaps).
+
+use super::evidence::{TABLE, assert_rows, cluster_with, set_rule};
+use crate::support::cluster::TestCluster;
+
+/// The job does not understand this statement, and so looks the table up on the source.
+const UNKNOWN_ALTER: &str = "ALTER TABLE {}.t CONVERT TO CHARACTER SET DEFAULT";
+
+/// Runs `backlog` while the job is paused, and lists a column that the job has not reached yet. The job must stop until that is undone.
+fn assert_update_cannot_skip(cluster: &mut TestCluster, rule: &str, backlog: &str) {
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[backlog, "ALTER TABLE {}.t ADD w INT"]);
+    set_rule(cluster, &format!("{rule}\ncolumns = [\"id\", \"v\", \"w\"]"));
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1711");
+
+    set_rule(cluster, rule);
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_update_does_not_skip_the_deletes_of_a_shared_table() {
+    let rule = "table = \"t\"\nmerge = true";
+    let mut cluster = cluster_with(
+        "sharedgap",
+        &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)"],
+        rule,
+    );
+    cluster.start_job();
+    assert_update_cannot_skip(&mut cluster, rule, "DELETE FROM {}.t WHERE id = 2");
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_update_does_not_bypass_on_ddl() {
+    let rule = "table = \"t\"";
+    let mut cluster = cluster_with("policygap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
+    cluster.job.sink = "on_ddl = { truncate = \"skip\" }\n".into();
+    cluster.start_job();
+    assert_update_cannot_skip(&mut cluster, rule, "TRUNCATE {}.t");
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_update_does_not_skip_a_key_change_that_the_targets_own_column_must_follow() {
+    let rule = "table = \"t\"";
+    let mut cluster = cluster_with("owngap", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], rule);
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = 7"]);
+    assert_update_cannot_skip(&mut cluster, rule, "UPDATE {}.t SET id = 2");
+    assert_rows(&cluster, "2a");
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_table_that_is_looked_up_still_gets_its_later_changes() {
+    let rows = "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 2)";
+    let cluster = cluster_with("nogap", &[TABLE, rows], "table = \"t\"\nmerge = true");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.t ADD own INT", "UPDATE {}.t SET own = 7"]);
+    cluster.run_while_paused(&[UNKNOWN_ALTER, "DELETE FROM {}.t WHERE id = 2", "UPDATE {}.t SET id = 3"]);
+    assert_rows(&cluster, "3a");
+    assert_eq!(cluster.target_number("SELECT own FROM {}.t"), 7);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_gap_or_staging_table_does_not_bypass_on_ddl() {
+    for backlog in [
+        [UNKNOWN_ALTER, "TRUNCATE {}.t"],
+        [UNKNOWN_ALTER, "DROP TABLE {}.t"],
+        ["ALTER TABLE {}.t ADD a INT AUTO_INCREMENT UNIQUE", "TRUNCATE {}.t"],
+    ] {
+        let mut cluster = cluster_with(
+            "ddlgap",
+            &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"],
+            "where = \"id < 100\"",
+        );
+        cluster.job.sink = "on_ddl = { truncate = \"skip\", drop-table = \"skip\" }\n".into();
+        cluster.start_job();
+        cluster.run_while_paused(&backlog);
+        cluster.await_failure("PEER1318");
+        assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1, "{backlog:?}");
+        cluster.run_suggested_commands();
+        cluster.await_state("streaming");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_gap_needs_approval_if_its_cascades_reach_a_column_that_only_the_target_has() {
+    let setup = [
+        TABLE,
+        "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.t (id) ON UPDATE CASCADE)",
+        "CREATE TABLE {}.leaf (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.child (id) ON UPDATE CASCADE)",
+        "INSERT INTO {}.t VALUES (1, 'a', 1); INSERT INTO {}.child VALUES (1); INSERT INTO {}.leaf VALUES (1)",
+    ];
+    let cluster = cluster_with("leafgap", &setup, "");
+    cluster.start_job();
+    cluster.on_target(&["ALTER TABLE {}.leaf ADD own INT", "UPDATE {}.leaf SET own = 7"]);
+    cluster.run_while_paused(&[UNKNOWN_ALTER, "UPDATE {}.t SET id = 2", "ALTER TABLE {}.t ADD w INT"]);
+    cluster.await_failure("PEER1318");
+    assert_eq!(cluster.target_number("SELECT own FROM {}.leaf"), 7);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "2a");
+}
