@@ -20,12 +20,15 @@ pub async fn run(options: &Options, build: &Build) {
         .find(|workload| workload.name == "W2")
         .unwrap();
     build.set_mask_key("bench");
+    let mut source = unlogged_session(servers().source).await;
+    harness::run(&mut source, "SET GLOBAL binlog_row_metadata = FULL").await;
     let mut runs = Vec::new();
     for at in 0..options.runs {
         for rule in rotated(&["", RULE], at) {
             runs.push((*rule, measure(&workload, build, rule).await));
         }
     }
+    harness::run(&mut source, "SET GLOBAL binlog_row_metadata = DEFAULT").await;
     for (at, phase) in ["copy", "backlog"].into_iter().enumerate() {
         let [plain, transformed] = ["", RULE].map(|rule| median(runs.iter().filter(|run| run.0 == rule).map(|run| run.1[at])));
         let percent = 100.0 * plain / transformed;

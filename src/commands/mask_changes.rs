@@ -1,4 +1,4 @@
-//! Finds out whether a job would weaken the masks of any job on its source, which only an admin may do
+//! Finds out whether a job would weaken the masks of any job, which only an admin may do
 //! (docs/operations/security.md#roles-and-permissions).
 
 use std::collections::BTreeSet;
@@ -19,15 +19,16 @@ use crate::commands::CommandRunner;
 pub(crate) struct MaskChanges {
     job: JobName,
     weakened: BTreeSet<String>,
-    /// Whether the rules of a job with masks change. Any new rule may select a masked table or column under a new name.
-    changes_masked_job: bool,
+    /// Whether the job gets new rules while any job has masks. Any new rule may select a masked table or column under a new name, and
+    /// any address may lead to the same server.
+    may_bypass_masks: bool,
 }
 
 impl MaskChanges {
     pub(crate) async fn of(peer: &PeerHandle, spec: &JobSpec) -> Self {
         let table = peer.jobs().view();
         let mut jobs: Vec<JobSpec> = table.records().filter_map(|record| record.job_spec()).collect();
-        jobs.retain(|job| job.name == spec.name || job.scope().has_masks() && has_same_source(job, spec));
+        jobs.retain(|job| job.name == spec.name || job.scope().has_masks());
         for job in jobs.iter().filter(|job| job.scope().has_masks()) {
             // A pattern that does not compile counts as matching every table.
             drop(compile_patterns(&job.selection).await);
@@ -35,17 +36,18 @@ impl MaskChanges {
         Self::between(&jobs, spec)
     }
 
-    /// `jobs` are the current version of `spec`, and the other jobs on its source.
+    /// `jobs` are the current version of `spec`, and the other jobs that have masks.
     fn between(jobs: &[JobSpec], spec: &JobSpec) -> Self {
         let limits = |job: &JobSpec| TableLimits::of(&job.scope());
         let next = limits(spec);
         let current = jobs.iter().find(|job| job.name == spec.name);
         let is_changed = current.is_none_or(|current| limits(current) != next || !has_same_source(current, spec));
-        let affected = jobs.iter().chain([spec]).filter(|_| is_changed);
+        let is_affected = |job: &&JobSpec| is_changed && (job.name == spec.name || has_same_source(job, spec));
+        let affected = jobs.iter().chain([spec]).filter(is_affected);
         Self {
             job: spec.name.clone(),
             weakened: affected.flat_map(|job| limits(job).masks_weakened_by(&next)).collect(),
-            changes_masked_job: is_changed && current.is_some_and(|current| current.scope().has_masks()),
+            may_bypass_masks: is_changed && jobs.iter().any(|job| job.scope().has_masks()),
         }
     }
 
@@ -55,11 +57,11 @@ impl MaskChanges {
 
     /// Returns why the caller may not submit the job; `None` if the masks are no obstacle.
     pub(crate) fn refusal(&self, caller: &Caller) -> Option<Diagnostic> {
-        if caller.has_role(Role::Admin) || self.weakened.is_empty() && !self.changes_masked_job {
+        if caller.has_role(Role::Admin) || self.weakened.is_empty() && !self.may_bypass_masks {
             return None;
         }
         let change = if self.weakened.is_empty() {
-            "other tables, columns or rows for a job with masks".to_owned()
+            "other tables, columns or rows in a cluster that has a job with masks".to_owned()
         } else {
             self.weakened.iter().join("; ")
         };
@@ -81,15 +83,16 @@ impl MaskChanges {
     }
 }
 
-/// Returns why the caller may not purge the job. Without it, another job could send its masked columns.
-pub(crate) fn purge_refusal(spec: &JobSpec, caller: &Caller) -> Option<Diagnostic> {
+/// Returns why the caller may not run `command` on the job. After a purge, another job could send the masked columns. A
+/// resynchronization, or a comparison while the job does not run, may miss the statements that show where their values have moved.
+pub(crate) fn masked_job_refusal(spec: &JobSpec, command: &str, caller: &Caller) -> Option<Diagnostic> {
     (spec.scope().has_masks() && !caller.has_role(Role::Admin)).then(|| {
         Diagnostic::new(
             ErrorCode::RoleForbids,
             format!("masks of job {}", spec.name),
-            format!("a purge, requested by {}", caller.describe()),
+            format!("`peer {command}`, requested by {}", caller.describe()),
             "the role admin",
-            "have an admin purge the job",
+            "have an admin run the command",
         )
     })
 }

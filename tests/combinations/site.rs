@@ -61,7 +61,7 @@ impl Sites {
             .is_mariadb(site)
             .then_some(if site == Site::A { "mariadb-10.11" } else { "mariadb-11" });
         *self.servers[site as usize][usize::from(series.is_some())]
-            .get_or_init(|| session::start(role, series, &self.server_name(site)))
+            .get_or_init(|| session::start_with(role, series, &self.server_name(site), &[servers::LOG_COLUMN_NAMES]))
     }
 
     /// Returns when the server accepts connections again. It loses no transaction.

@@ -31,6 +31,11 @@ pub fn use_pair(source: &'static str, target: &'static str) {
 
 /// Starts a server that spends as little CPU time as possible on durability. `series` replaces that of the role.
 pub fn start(role: Role, series: Option<&str>, name: &str) -> Server {
+    start_with(role, series, name, &[])
+}
+
+/// Like `start`, with more flags.
+pub fn start_with(role: Role, series: Option<&str>, name: &str, more: &[&str]) -> Server {
     let flags = [
         // A server reads its current binary log from the beginning whenever a stream starts.
         "--max-binlog-size=256K",
@@ -47,6 +52,7 @@ pub fn start(role: Role, series: Option<&str>, name: &str) -> Server {
         "--innodb-sort-buffer-size=64K",
         "--loose-replica-parallel-workers=1",
     ];
+    let flags = [&flags, more].concat();
     let server = match series {
         Some(series) => servers::start_series_as(series, role, name, &flags),
         None => servers::start_as(role, name, &flags),

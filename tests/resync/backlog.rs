@@ -114,7 +114,7 @@ fn p1_archive_skips_its_backlog_only_after_reporting_the_obstacle() {
 #[ignore = "needs MySQL"]
 fn p13_job_with_a_mask_skips_its_backlog_only_after_reporting_the_obstacle() {
     let cluster = start(
-        TestCluster::builder("backlogmask").private_source(&[]),
+        TestCluster::builder("backlogmask").private_source(&[servers::LOG_COLUMN_NAMES]),
         "mask = { v = { value = \"x\" } }\n",
     );
     cluster.on_target(&["INSERT INTO {}.t VALUES (2, 't')"]);

@@ -23,7 +23,7 @@ use crate::support::accounts::{self, PASSWORD, SOURCE};
 use crate::support::builder::ClusterBuilder;
 use crate::support::cluster::TestCluster;
 use crate::support::peers::peer_command;
-use crate::support::servers::servers;
+use crate::support::servers::{LOG_COLUMN_NAMES, servers};
 use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -144,7 +144,7 @@ fn peer1129_forged_definitions_on_the_target_are_withheld_and_replaced() {
 
     store(&cluster, &with_exchanged_names(&table));
     cluster.job_command("restart");
-    assert_withheld(&cluster, "other columns than the source has");
+    assert_withheld(&cluster, "column `note`, expected column `email`");
 
     store(&cluster, &without_mask(&table, "t"));
     let reset = format!(
@@ -174,6 +174,21 @@ fn p18_forged_former_mask_does_not_apply_to_the_backlog() {
     }
     cluster.job_command("resume");
     await_masked_rows(&cluster, 2);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_forged_names_do_not_apply_to_a_log_without_names() {
+    let cluster = masked_job(TestCluster::builder("unnamed").private_source(&[LOG_COLUMN_NAMES]).one_peer());
+    cluster.start_job();
+    pause(&cluster);
+    cluster.on_source(&["SET GLOBAL binlog_row_metadata = MINIMAL"]);
+    insert(&cluster, 2);
+    cluster.on_source(&["ALTER TABLE {}.t ADD KEY (note)"]);
+    cluster.on_target(&["CREATE TABLE {}.payroll LIKE {}.t"]);
+    store(&cluster, &with_exchanged_names(&stored_table(&cluster)));
+    cluster.job_command("resume");
+    assert_withheld(&cluster, "without column names");
 }
 
 #[test]
@@ -263,7 +278,7 @@ fn without_marker(text: String) -> String {
 #[test]
 #[ignore = "needs MySQL"]
 fn p18_hostile_member_gets_nothing_beyond_the_limits_of_the_secret() {
-    let builder = TestCluster::builder("limited").private_source(&["--binlog-row-metadata=FULL"]);
+    let builder = TestCluster::builder("limited").private_source(&[LOG_COLUMN_NAMES]);
     let mut cluster = masked_job(builder.two_sites(1, 1));
     cluster.on_source(&["CREATE VIEW {}.view_t AS SELECT * FROM {}.t"]);
     cluster.job.extra +=
@@ -392,7 +407,7 @@ fn peer1128_new_limits_stop_a_running_job_until_they_allow_it() {
 #[ignore = "needs MySQL"]
 fn peer1130_column_names_are_logged() {
     let cluster = masked_job(TestCluster::builder("orders").private_source(&[]).one_peer());
-    let submit = ["submit", &limit_secret(&cluster, "one"), "--allow-missing"];
+    let submit = ["submit", &cluster.file(), "--allow-missing"];
     PrintedFix::of_failure(&cluster, &cluster.peers.any().cli(&submit), "PEER1130").paste(&cluster);
     cluster.cli(&submit);
     cluster.await_state("streaming");
@@ -421,6 +436,7 @@ fn p18_only_an_admin_weakens_a_mask_and_the_plan_and_audit_name_it() {
             "tested by `where`",
         ),
         ("second", format!("{PLAIN}to = {{ table = \"clear\" }}\n"), "without its mask"),
+        ("second", PLAIN.replace("\"t\"", "\"payroll\""), "null"),
         (&name, PLAIN.replace("\"t\"", "\"payroll\""), "null"),
         (&name, MASKED.replace('1', "2"), "another mask"),
     ] {
@@ -438,4 +454,7 @@ fn p18_only_an_admin_weakens_a_mask_and_the_plan_and_audit_name_it() {
     assert!(audit.contains("weaken-mask"), "{audit}");
     assert!(refusal(&["purge", &name, "--yes"]).contains("PEER2202"));
     assert!(refusal(&["revert", &name, "1"]).contains("PEER2202"));
+    assert!(refusal(&["resync", &name, "--yes"]).contains("PEER2202"));
+    pause(&cluster);
+    assert!(refusal(&["verify", &name, "--repair", "dry"]).contains("PEER2202"));
 }

@@ -34,6 +34,9 @@ pub struct Servers {
     pub target: Server,
 }
 
+/// The flag that the source of a job with masks needs.
+pub const LOG_COLUMN_NAMES: &str = "--binlog-row-metadata=FULL";
+
 static SERVERS: OnceLock<Servers> = OnceLock::new();
 
 /// Makes `servers` return two private servers of these series, named `source` and `target`. It must come before that function's first call.
@@ -74,7 +77,11 @@ fn shared(role: Role) -> Server {
     ];
     let group = std::env::var("NEXTEST_TEST_GROUP").unwrap_or_default();
     let name = format!("mysql-{}-{}", group.trim_start_matches('@'), role.word());
-    let (_, port) = guard::shared_server(&name, |folder| launch(&["--as", role.word()], folder, FLAGS).port);
+    let mut flags = FLAGS.to_vec();
+    if group == "masks" {
+        flags.push(LOG_COLUMN_NAMES);
+    }
+    let (_, port) = guard::shared_server(&name, |folder| launch(&["--as", role.word()], folder, &flags).port);
     Server { port }
 }
 

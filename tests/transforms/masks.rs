@@ -11,7 +11,7 @@ use ring::hmac;
 use super::{assert_equal, await_same, await_settled, await_target, cluster_with, rows, target_rows, update_rules, verify};
 use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
-use crate::support::servers::{servers, start_series};
+use crate::support::servers::{LOG_COLUMN_NAMES, servers, start_series};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 /// Occurs in every masked value.
@@ -272,7 +272,7 @@ fn p10_unfit_masks_are_refused_before_anything_is_written() {
 #[ignore = "needs MySQL"]
 fn p1_unlogged_cascades_reach_tables_with_omitted_and_masked_columns() {
     let mut cluster = TestCluster::builder("maskfk")
-        .source(start_series("8.0", "maskfk", &[]))
+        .source(start_series("8.0", "maskfk", &[LOG_COLUMN_NAMES]))
         .one_peer()
         .build();
     cluster.on_source(&[
@@ -704,4 +704,69 @@ fn gh_ost_with_a_checkpoint_and_forced_names_alters_a_masked_table() {
     cluster.job_command("resume");
     await_target(&cluster, "SELECT * FROM {}.t", &["1 n *********7 7", "2 n *********7 7"]);
     assert_eq!(target_rows(&cluster, "SHOW TABLES FROM {}"), ["t"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_new_mask_does_not_unmask_a_column_that_the_backlog_has_renamed() {
+    let mut cluster = paused_job("second", "");
+    cluster.on_source(&[
+        "ALTER TABLE {}.t CHANGE e e_old VARCHAR(20), ADD e VARCHAR(20)",
+        "ALTER TABLE {}.t ADD phone VARCHAR(20), DROP n",
+    ]);
+    update_rules(&mut cluster, &MASKED.replace("mask = {", "mask = { phone = \"null\","));
+    cluster.job_command("resume");
+    cluster.await_failure("PEER1126");
+    let all = "mask = { phone = \"null\", e_old = \"null\",";
+    update_rules(&mut cluster, &MASKED.replace("mask = {", all));
+    cluster.job_command("restart");
+    await_target(&cluster, "SELECT id, e_old FROM {}.t", &["1 NULL", "2 NULL"]);
+    assert!(!target_has_seen_marker(&cluster));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_preview_reads_no_row_under_names_that_the_backlog_may_have_moved() {
+    let cluster = paused_job("preview", "");
+    cluster.on_source(&["ALTER TABLE {}.t DROP n, CHANGE e n VARCHAR(20), ADD e VARCHAR(20)"]);
+    let refusal = cluster.refusal(&["resync", &cluster.job.name, "--dry-run"]);
+    assert!(refusal.contains("a job with masks") && !refusal.contains(MARKER), "{refusal}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_misspelled_mask_or_exclude_is_refused() {
+    let source = start_series("mariadb-11", "folding", &[LOG_COLUMN_NAMES, "--lower-case-table-names=1"]);
+    let mut cluster = TestCluster::builder("misspelled").source(source).one_peer().build();
+    cluster.on_source(&["CREATE TABLE {}.tt (id INT PRIMARY KEY, e VARCHAR(20))"]);
+    cluster.job.extra = cluster.expand(MASKED);
+    let refusal = cluster.refusal(&["submit", &cluster.file()]);
+    assert!(refusal.contains("--allow-missing"), "{refusal}");
+
+    for table in ["TT", "/T+/"] {
+        let rules = format!("[[tables]]\nschema = \"{{}}\"\n[[exclude]]\nschema = \"{{}}\"\ntable = \"{table}\"\n");
+        cluster.job.extra = cluster.expand(&rules);
+        let refusal = cluster.refusal(&["submit", &cluster.file()]);
+        assert!(refusal.contains("lettercase"), "{refusal}");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p18_update_sends_neither_a_misspelled_masked_table_nor_its_backup() {
+    let only_masked = MASKED.rsplit_once("[[tables]]").unwrap().0;
+    let setup = [
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(20))",
+        &format!("INSERT INTO {{}}.t VALUES (1, '{MARKER}')"),
+        "CREATE TABLE {}.backup LIKE {}.t; INSERT INTO {}.backup SELECT * FROM {}.t",
+    ];
+    let mut cluster = cluster_with("widened", &setup, only_masked);
+    cluster.start_job();
+    cluster.job.extra = cluster.expand(&MASKED.replace("\"t\"", "\"tt\""));
+    let refusal = cluster.refusal(&["submit", "--update", &cluster.file()]);
+    assert!(refusal.contains("--allow-missing"), "{refusal}");
+
+    update_rules(&mut cluster, MASKED);
+    cluster.await_failure("PEER1126");
+    assert!(!target_has_seen_marker(&cluster));
 }

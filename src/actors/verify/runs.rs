@@ -232,6 +232,15 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     if !is_comparable(peer, &job.name, &order).await {
         return Err(not_running(&job.name));
     }
+    if spec.scope().has_masks() && peer.record(&job.name).is_some_and(|record| may_miss_moved_masks(&record)) {
+        return Err(Diagnostic::new(
+            ErrorCode::VerifyUnavailable,
+            format!("job {}", job.name),
+            "a job with masks that has yet to follow where the source has moved the masked values",
+            "a job that is running, or that has stopped for a reason other than its masks",
+            "repeat the command when the job is running",
+        ));
+    }
     if tables.is_empty() && is_finished {
         tables = unrecorded_tables(peer, spec, sink).await?;
     }
@@ -395,6 +404,16 @@ fn is_at_rest(record: &JobRecord, order: Option<&VerifyRequest>) -> bool {
     is_finished(record) || !record.holds.is_empty() && order.is_none_or(|order| order.repair == Repair::Dry)
 }
 
+/// Whether a job that does not run can still read its backlog, or has stopped at a statement that affects a mask. After any other stop,
+/// a preview reads no more than the resynchronization that it precedes.
+fn may_miss_moved_masks(record: &JobRecord) -> bool {
+    let mut causes = record
+        .holds
+        .values()
+        .filter_map(|hold| Some(hold.cause.as_ref()?.error.code()));
+    !record.holds.is_empty() && causes.all(|code| code == ErrorCode::MaskAtRisk)
+}
+
 async fn is_comparable(peer: &PeerHandle, job: &JobName, order: &VerifyRequest) -> bool {
     peer.record(job).is_some_and(|record| is_at_rest(&record, Some(order))) || sink_status(peer, job).await.is_some()
 }
@@ -406,6 +425,13 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobI
     let applied = args.applied.clone();
     let report = args.report.clone();
     let compared = args.tables.clone();
+    // Only the stream notices a statement that has moved masked values to a name without a mask.
+    if let Some(first) = compared.first().filter(|_| args.await_copy.is_none())
+        && target.scope(job).await?.is_some_and(|scope| scope.has_masks())
+    {
+        let now = query_source(Arc::clone(first), RowsRequest::TableNames).await?;
+        comparison::await_applied(&applied, &now.executed).await?;
+    }
     comparison::run(args).await?;
     let Some(first) = compared.first().cloned().filter(|_| report.borrow().order.tables.is_empty()) else {
         return Ok(());

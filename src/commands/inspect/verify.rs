@@ -28,6 +28,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::live_job;
+use crate::commands::mask_changes::masked_job_refusal;
 use crate::commands::text::{count, plural, table, write_wrapped};
 use crate::commands::{PeerCommand, ResponseText};
 
@@ -141,6 +142,14 @@ impl PeerCommand for Verify {
     async fn run(self, peer: &PeerHandle) -> Result<VerifyView, CommandError> {
         let record = live_job(peer, &self.job)?;
         let order = (!self.show).then(|| self.request());
+        if order.is_some()
+            && !record.holds.is_empty()
+            && let Some(refusal) = record
+                .job_spec()
+                .and_then(|spec| masked_job_refusal(&spec, "verify", peer.caller()))
+        {
+            return Err(CommandError::new(CommandErrorKind::Forbidden, refusal));
+        }
         if order
             .as_ref()
             .is_some_and(|order| order.repair == Repair::Apply && !order.stop)

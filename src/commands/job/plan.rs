@@ -13,6 +13,7 @@ use peer_cluster::health::JobSummary;
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{EffectiveState, with_resyncs};
 use peer_cluster::placement::JobRankings;
+use peer_replication::check::OnMissingTables;
 use peer_replication::check::finding::faults;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{CheckLine, Checks, ColumnPlan, TablePlan};
@@ -26,7 +27,7 @@ use serde_json::Value;
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::check::check_job;
+use crate::actors::requests::check::check_job_with;
 use crate::actors::requests::job_overlap::overlap_findings;
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::{JobText, ParsedJob};
@@ -144,7 +145,7 @@ async fn plan_job(peer: &PeerHandle, spec: &JobSpec) -> PlanView {
     let mut plan = plan.with_other_jobs(others, begins);
     // The check reads row data, so it is skipped for viewers.
     if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().has_role(Role::Operator))
-        && let Err(refusal) = check_update(peer, old, spec).await
+        && let Err(refusal) = check_update(peer, old, spec, OnMissingTables::Warn).await
     {
         (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
     }
@@ -328,8 +329,13 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
 }
 
 /// Repeats the database checks that an update affects. Returns their warnings, or refuses the update if a check fails.
-/// Skips the checks if the update is already refused for another reason.
-pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+/// Skips the checks if the update is already refused for another reason. `on_missing` applies if the update adds a rule with masks.
+pub(super) async fn check_update(
+    peer: &PeerHandle,
+    old: &JobRecord,
+    spec: &JobSpec,
+    on_missing: OnMissingTables,
+) -> Result<Vec<CheckLine>, CommandError> {
     let json = to_document(spec);
     let view = peer.view();
     if !update_faults(old, &json, &view).is_empty() {
@@ -339,7 +345,10 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
     if recheck == Recheck::None {
         return Ok(Vec::new());
     }
-    warnings_or_refusal(check_job(peer, spec, true).await.for_update(recheck))
+    let old_rules = old.job_spec().map(|old| old.selection.rules).unwrap_or_default();
+    let adds_masks = (spec.selection.rules.iter()).any(|rule| !rule.transforms.mask.is_empty() && !old_rules.contains(rule));
+    let on_missing = if adds_masks { on_missing } else { OnMissingTables::Warn };
+    warnings_or_refusal(check_job_with(peer, spec, true, on_missing).await.for_update(recheck))
 }
 
 /// Returns the warnings among `checks`, or an error with the failures.

@@ -17,7 +17,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_during_switch};
-use crate::commands::mask_changes::purge_refusal;
+use crate::commands::mask_changes::masked_job_refusal;
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 
 /// Delete a job and its progress; your tables are kept
@@ -64,7 +64,10 @@ impl PeerCommand for Purge {
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         let record = live_job(peer, &self.job)?;
         refuse_during_switch(&record)?;
-        if let Some(refusal) = record.job_spec().and_then(|spec| purge_refusal(&spec, peer.caller())) {
+        if let Some(refusal) = record
+            .job_spec()
+            .and_then(|spec| masked_job_refusal(&spec, "purge", peer.caller()))
+        {
             return Err(CommandError::new(CommandErrorKind::Forbidden, refusal));
         }
         if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {

@@ -21,11 +21,12 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::arguments::{duration, job_name, parse_field, table_name};
 use crate::commands::authorization::{Access, AccessScope};
-use crate::commands::error::CommandError;
+use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::verify::Verify;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::live_job;
+use crate::commands::mask_changes::masked_job_refusal;
 use crate::commands::target::parse_stored_spec;
 use crate::commands::{PeerCommand, ResponseText};
 
@@ -161,6 +162,9 @@ impl PeerCommand for Resync {
     async fn run(self, peer: &PeerHandle) -> Result<ResyncView, CommandError> {
         let record = live_job(peer, &self.job)?;
         let spec = parse_stored_spec(&record)?;
+        if let Some(refusal) = masked_job_refusal(&spec, "resync", peer.caller()) {
+            return Err(CommandError::new(CommandErrorKind::Forbidden, refusal));
+        }
         let mut faults = unknown(&spec, &self.tables);
         faults.extend(self.wins.is_none().then(|| winner_required(&spec)).flatten());
         faults.extend(reverse_job_fault(peer, &spec).await);

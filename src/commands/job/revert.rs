@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::job_table::versions::spec_of;
+use peer_replication::check::OnMissingTables;
 use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,7 @@ impl PeerCommand for Revert {
             if let Ok(spec) = serde_json::from_value::<JobSpec>(wanted.clone()) {
                 // Check access again. The old version may name databases that an admin has since removed from the job.
                 let spec = check_spec(peer, spec, true).await?;
-                warnings = check_update(peer, &old, &spec).await?;
+                warnings = check_update(peer, &old, &spec, OnMissingTables::Warn).await?;
                 masks = Some(MaskChanges::of(peer, &spec).await);
             }
         }

@@ -66,7 +66,7 @@ pub struct Submit {
     #[arg(long)]
     #[serde(default)]
     pub adopt: bool,
-    /// Accept a new job whose tables or secrets do not exist yet
+    /// Accept a job whose tables or secrets do not exist yet
     #[arg(long)]
     #[serde(default)]
     pub allow_missing: bool,
@@ -228,7 +228,8 @@ impl Submit {
         }
         match live_job(peer, &spec.name) {
             Err(_) => self.check_new(peer, spec).await,
-            Ok(old) if self.update => check_update(peer, &old, spec).await,
+            Ok(old) if self.update && self.allow_missing => check_update(peer, &old, spec, OnMissingTables::Warn).await,
+            Ok(old) if self.update => check_update(peer, &old, spec, OnMissingTables::Fail).await,
             Ok(_) => Ok(Vec::new()),
         }
     }

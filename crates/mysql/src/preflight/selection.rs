@@ -8,14 +8,16 @@ use peer_replication::check::{GrantScope, NARROW_PATTERN_FIX, OnMissingTables, p
 use peer_replication::diagnostic::nearest_name::nearest;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Severity};
 use peer_replication::job::{JobSpec, StartPoint};
-use peer_replication::scope::selection::{SYSTEM_SCHEMAS, unused_rules};
+use peer_replication::scope::selection::{SYSTEM_SCHEMAS, miscased_excludes, unused_rules};
 use peer_replication::scope::{NamePattern, SelectedTable, TablePattern};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
+use tokio::task::spawn_blocking;
 
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive};
+use crate::schema::inspect;
 use crate::session::Session;
 use crate::source::tables;
 
@@ -45,11 +47,32 @@ pub(super) async fn check(
         }
     };
     for pattern in unused_rules(&spec.tables, &spec.selection, &chosen) {
+        // If the name is misspelled, a later rule may send the table without its masks.
+        let has_masks = (spec.selection.rules.iter()).any(|rule| rule.which == pattern && !rule.transforms.mask.is_empty());
         let rule = UnmatchedRule::read(session, pattern, &chosen).await?;
-        let is_refused = on_missing == OnMissingTables::Fail && (chosen.is_empty() || rule.is_schema_missing);
+        let is_refused = on_missing == OnMissingTables::Fail && (chosen.is_empty() || rule.is_schema_missing || has_masks);
         findings.push(rule.finding(spec, grants, is_refused));
     }
+    if !spec.selection.excludes.is_empty() && inspect::folds_names(session).await? {
+        findings.extend(check_excludes(spec, &chosen).await);
+    }
     Ok(chosen)
+}
+
+/// On a server that ignores the lettercase of names, an exclude in another lettercase looks right, but excludes nothing.
+async fn check_excludes(spec: &JobSpec, chosen: &[SelectedTable]) -> Vec<Diagnostic> {
+    let excludes = spec.selection.excludes.clone();
+    let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
+    let searching = spawn_blocking(move || miscased_excludes(&excludes, &names));
+    let finding = |(exclude, table): (TablePattern, TableName)| {
+        Check::new(ErrorCode::NoTableSelected, &format!("[[exclude]] {exclude}")).fail(
+            format!("another lettercase than in {table}, which would be replicated"),
+            "names as the server lists them",
+            Action::edit_job("correct the lettercase in [[exclude]]"),
+        )
+    };
+    let missed = searching.await.expect("matching names does not panic");
+    missed.into_iter().map(finding).collect()
 }
 
 struct UnmatchedRule {

@@ -128,25 +128,28 @@ async fn check_limits(session: &mut Session, spec: &JobSpec, tables: &[TableSche
         .iter()
         .filter_map(|table| limits.as_ref()?.check(table).err())
         .collect();
-    let (severity, expected) = match limits {
-        Some(limits) if tables.iter().any(|table| limits.needs_logged_names(&table.name)) => {
-            (Severity::Fail, "FULL, because the source's secret limits columns or rows")
-        }
-        _ if spec.scope().has_masks() => (
-            Severity::Warn,
-            "FULL, so that a writer on the target cannot misname a masked column",
-        ),
-        _ => return Ok(faults),
+    let is_limited = limits.is_some_and(|limits| tables.iter().any(|table| limits.needs_logged_names(&table.name)));
+    let (expected, alternative) = if spec.scope().has_masks() && !session.ignores_binlog() {
+        (
+            "FULL, so that no other site can misname a masked column",
+            Action::edit_job("omit the masked columns with `columns` instead"),
+        )
+    } else if is_limited {
+        (
+            "FULL, because the source's secret limits columns or rows",
+            Action::manual("limit the secret to a job file without `mask`, `columns` and `where`"),
+        )
+    } else {
+        return Ok(faults);
     };
     let setting = global(session, "binlog_row_metadata").await?;
     let fix = match setting.as_deref() {
         Some("FULL") => return Ok(faults),
         Some(_) => session.flavor().advice("binlog_row_metadata", "'FULL'").on(Side::Source),
-        None if severity == Severity::Warn => Action::manual("let only trusted accounts write to the target's meta schema"),
-        None => Action::manual("limit the secret to a job file without `mask`, `columns` and `where`"),
+        None => alternative,
     };
     let found = setting.unwrap_or_else(|| "a server without this setting".to_owned());
-    faults.push(Check::new(ErrorCode::ColumnNamesNotLogged, "binlog_row_metadata").finding(severity, found, expected, fix));
+    faults.push(Check::new(ErrorCode::ColumnNamesNotLogged, "binlog_row_metadata").fail(found, expected, fix));
     Ok(faults)
 }
 

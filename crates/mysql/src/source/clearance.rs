@@ -100,7 +100,7 @@ impl Clearance {
             if self.cleared.get(name).is_some_and(|for_queries| *for_queries || !is_queried) {
                 continue;
             }
-            if self.policy.secret().is_some_and(|secret| secret.needs_logged_names(name)) {
+            if self.policy.needs_logged_names(name) {
                 self.logged_names.insert(name.clone(), LoggedNames::Required);
             } else if self.policy.is_partial(name) {
                 self.logged_names.insert(name.clone(), LoggedNames::Compared);

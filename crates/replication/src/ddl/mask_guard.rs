@@ -57,7 +57,14 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
             }
             DdlStep::Create { .. } => mapped()?.map_or(Ok(()), |new| check_new(&new, wanted))?,
             // A partition was exchanged with a table outside the job, which has the same columns.
-            DdlStep::Recopy { table } => known(table).map_or(Ok(()), |table| check_new(table, wanted))?,
+            DdlStep::Recopy { table } => {
+                if let Some(table) = known(table) {
+                    check_new(table, wanted)?;
+                    if table.transforms().mask.is_empty() {
+                        check_imported(table, wanted)?;
+                    }
+                }
+            }
             DdlStep::Exchange { table, with, .. } => {
                 if let Some((one, other)) = known(table).zip(known(with)) {
                     check_replaced(one, other)?;
@@ -91,7 +98,7 @@ fn check_steps(ddl: &Ddl, tables: &[TableSchema], wanted: &TableSelector) -> Res
 }
 
 /// Checks the definitions that a resynchronization or a job update has looked up. `before` has the rules before the update. An
-/// operator who changes a table's masks or column list has decided what is sent.
+/// admin who lists other columns for a table has decided what is sent.
 ///
 /// # Errors
 /// Same as `check_ddl`.
@@ -103,10 +110,16 @@ pub fn check_scope_change(change: &ScopeChange, tables: &[TableSchema], before: 
             let rule = selector.choice(&new.name).and_then(|chosen| chosen.rule);
             rule.map(|rule| (rule.columns, rule.transforms.mask))
         });
-        if old_rule != new_rule {
+        let known = tables.iter().find(|known| known.name == new.name);
+        let [old_columns, new_columns] = [&old_rule, &new_rule].map(|rule| rule.as_ref().map(|(columns, _)| columns));
+        let lists_other_columns = old_columns != new_columns && new_columns.is_some_and(|columns| !columns.is_empty());
+        if lists_other_columns {
             continue;
         }
-        let known = tables.iter().find(|known| known.name == new.name);
+        if known.is_none() && old_rule != new_rule {
+            check_new(new, &after)?;
+            continue;
+        }
         if change.restart.is_some() && !masked.is_empty() && !is_named(new, &after) {
             check_after_gap(new, known, &masked, change).map_err(require_rule)?;
         }
@@ -252,11 +265,12 @@ fn check_imported(new: &TableSchema, wanted: &TableSelector) -> Result<(), Diagn
     ))
 }
 
-/// Whether a statement renames a table from outside the job into it. A table that only moves to another rule is also dropped.
+/// Whether a statement brings in a table that is looked up, and that a rename may by then have replaced with one from outside the job.
+/// A table that only moves to another rule is also dropped.
 fn imports_table(ddl: &Ddl) -> bool {
     let replaced = ddl.steps.iter().filter(|step| matches!(step, DdlStep::Replace { .. }));
     let dropped = ddl.steps.iter().filter(|step| matches!(step, DdlStep::Drop { .. }));
-    ddl.kind == DdlKind::RenameTable
+    matches!(ddl.kind, DdlKind::RenameTable | DdlKind::CreateTable)
         && !matches!(ddl.resolution, Some(DdlResolution::Unknown(_)))
         && replaced.count() > dropped.count()
 }

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use peer_schema::definition::PRIMARY;
 use peer_schema::definition::compare::{Likeness, column_likeness};
 use peer_schema::filter::parse::parse;
 use peer_schema::sql::name::{TableName, has_name, is_same_name};
-use peer_schema::table::{Column, Mask, TableSchema, add_inputs, is_computable};
+use peer_schema::table::{Column, ColumnKind, Mask, TableSchema, add_inputs, is_computable};
 use serde::{Deserialize, Serialize};
 
 use crate::scope::job_scope::JobScope;
@@ -63,7 +64,9 @@ impl TableLimits {
         // MySQL 5.7 and MariaDB ignore this prefix.
         let is_alias = [&name.schema, &name.table].iter().any(|part| part.starts_with("#mysql50#"));
         let may_exclude = |which: &TablePattern| matches_table(&which.schema, which.table.as_ref(), name) != Some(false);
-        if is_alias || SYSTEM_SCHEMAS.contains(&name.schema.as_str()) || self.exclude.iter().any(may_exclude) {
+        // Every server ignores the lettercase of information_schema.
+        let is_system = SYSTEM_SCHEMAS.contains(&name.schema.as_str()) || is_same_name(&name.schema, "information_schema");
+        if is_alias || is_system || self.exclude.iter().any(may_exclude) {
             return None;
         }
         for limit in &self.tables {
@@ -143,6 +146,10 @@ impl TableLimit {
         self.filter.is_some() || !self.columns.is_empty() || !self.mask.is_empty()
     }
 
+    pub(super) fn has_masks(&self) -> bool {
+        !self.mask.is_empty()
+    }
+
     pub(super) fn mask_of(&self, column: &str) -> Option<&Mask> {
         self.mask
             .iter()
@@ -181,6 +188,24 @@ impl TableLimit {
         self.mask.keys().find(is_substituted)
     }
 
+    /// Returns a column that the table hashes although this limit sends it in clear. Both forms together would be a dictionary for the
+    /// other hashes with the same key.
+    pub(super) fn added_hash<'a>(&self, table: &'a TableSchema) -> Option<&'a String> {
+        let hashed = table
+            .transforms()
+            .mask
+            .iter()
+            .filter(|(_, mask)| matches!(mask, Mask::Hash { .. }));
+        hashed.map(|(name, _)| name).find(|name| self.mask_of(name).is_none())
+    }
+
+    /// Returns an `ENUM` or `SET` column that the filter tests. A row event has only the numbers of its members.
+    pub(super) fn labeled_filter_column(&self, table: &TableSchema) -> Option<String> {
+        let is_labeled = |column: &Column| matches!(column.kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
+        let mut tested = self.filter_columns().into_iter();
+        tested.find(|name| column_of(table, name).is_some_and(is_labeled))
+    }
+
     /// Describes what the table's mapping reveals beyond this limit, if the table has the columns that it claims.
     pub(super) fn excess(&self, table: &TableSchema) -> Option<String> {
         if !self.is_partial() {
@@ -188,6 +213,9 @@ impl TableLimit {
         }
         if Column::all(&table.definition) != table.columns {
             return Some("two different lists of columns".to_owned());
+        }
+        if !table.columns.iter().map(|column| column.name.to_lowercase()).all_unique() {
+            return Some("two columns of the same name".to_owned());
         }
         if table.map.as_ref().and_then(|map| map.filter.as_ref()) != self.filter.as_ref() {
             return Some("another `where`".to_owned());
@@ -247,21 +275,15 @@ impl TableLimit {
             // Under another type, `keep_last` could keep another part of the value.
             && self.mask.keys().all(|name| has_same_type(stored, actual, name))
             && (stored.key.is_none() || index.is_some_and(|index| index.is_unique() && index.columns().eq(key_columns(stored))))
+            // Those bounds include rows that the filter excludes, so the choice of the key must not be left to another site.
+            && (self.filter.is_none() || stored.key.is_none() || key_columns(stored).eq(key_columns(actual)))
             && self.has_same_meaning(stored, actual)
     }
 
     /// Whether the limit holds for row events that are logged under `actual`, and decoded as `stored`.
     pub(super) fn holds_for_events(&self, stored: &TableSchema, actual: &TableSchema) -> bool {
-        // The reader refuses an event with another number of columns, except for those that a server may hide: the hash of each long
-        // unique key, or the key of a table without a primary key.
-        let hashes = stored
-            .definition
-            .indexes
-            .iter()
-            .filter(|index| index.is_unique() && index.is_hash())
-            .count();
-        let hidden_max = hashes + usize::from(stored.definition.index(PRIMARY).is_none());
-        if !(stored.columns.len()..=stored.columns.len() + hidden_max).contains(&actual.columns.len()) {
+        // The reader refuses an event with another number of columns.
+        if logged_columns_max(stored) < actual.columns.len() || logged_columns_max(actual) < stored.columns.len() {
             return true;
         }
         let tested = self.filter_columns();
@@ -279,6 +301,14 @@ impl TableLimit {
             && self.derived_column(stored, actual).is_none()
             && self.filter_columns().iter().all(|name| has_same_type(stored, actual, name))
     }
+}
+
+/// Counts the columns of a row event, including those that a server may hide: the hash of each long unique key, and the key of a table
+/// without a primary key.
+fn logged_columns_max(table: &TableSchema) -> usize {
+    let indexes = table.definition.indexes.iter();
+    let hashes = indexes.filter(|index| index.is_unique() && index.is_hash()).count();
+    table.columns.len() + hashes + usize::from(table.definition.index(PRIMARY).is_none())
 }
 
 fn key_columns(table: &TableSchema) -> impl Iterator<Item = &str> {
@@ -360,7 +390,12 @@ mod tests {
     fn pattern_allows_no_helper_system_or_aliased_table() {
         let all = limits("{ schema = '/.*/' }");
         assert!(all.find(&TableName::new("s", "t")).is_some());
-        for (schema, table) in [("s", "_t_gho"), ("mysql", "user"), ("s", "#mysql50#t")] {
+        for (schema, table) in [
+            ("s", "_t_gho"),
+            ("mysql", "user"),
+            ("INFORMATION_SCHEMA", "t"),
+            ("s", "#mysql50#t"),
+        ] {
             assert!(all.find(&TableName::new(schema, table)).is_none(), "{table}");
         }
     }
@@ -373,6 +408,8 @@ mod tests {
         };
         let actual = table("n TEXT, e TEXT, x BIGINT");
         assert!(!limits(MASKED).tables[0].holds_for_events(&table("e TEXT, n TEXT"), &actual));
+        let actual = table("n TEXT, e TEXT");
+        assert!(!limits(MASKED).tables[0].holds_for_events(&table("e TEXT, n TEXT, x BIGINT"), &actual));
     }
 
     #[test]

@@ -24,13 +24,22 @@ impl SecretLimits {
     /// # Errors
     /// The table's mapping reveals more than the secret allows.
     pub fn check(&self, table: &TableSchema) -> Result<(), Diagnostic> {
-        let excess = match self.limits.find(&table.name) {
+        let limit = self.limits.find(&table.name);
+        if let Some(column) = limit.and_then(|limit| limit.labeled_filter_column(table)) {
+            let found = format!("a `where` on `{column}`, whose ENUM or SET members another site could misstate");
+            let fault = self.exceeded(format!("table {}", table.name), found);
+            let fix =
+                Action::manual("limit the secret to a job file without that `where`").note("The secret then allows all rows.");
+            return Err(fault.with_fix(fix));
+        }
+        let excess = match limit {
             None => Some("an unlisted table".to_owned()),
             Some(limit) => match limit.missing_mask(table) {
                 Some(column) => Some(format!("no column `{column}` to mask")),
                 None => limit
                     .excess(table)
-                    .or_else(|| Some(format!("another mask for `{}`", limit.substituted_mask(table)?))),
+                    .or_else(|| Some(format!("another mask for `{}`", limit.substituted_mask(table)?)))
+                    .or_else(|| Some(format!("a hash of the unmasked column `{}`", limit.added_hash(table)?))),
             },
         };
         excess.map_or(Ok(()), |excess| Err(self.exceeded(format!("table {}", table.name), excess)))
@@ -109,6 +118,13 @@ impl SourcePolicy {
                 })
             }),
         }
+    }
+
+    /// Whether the table's row events are sent only if the binary log names their columns. Nothing else proves to which column a mask
+    /// or a limit applies in an event that may be older than the table's definition.
+    pub fn needs_logged_names(&self, table: &TableName) -> bool {
+        self.job.find(table).is_some_and(TableLimit::has_masks)
+            || self.secret.as_ref().is_some_and(|secret| secret.needs_logged_names(table))
     }
 
     /// Whether some of the table's rows or columns must not be sent, so that its definition must be authenticated.
@@ -212,6 +228,40 @@ mod tests {
                 "{stored}"
             );
         }
+    }
+
+    #[test]
+    fn filter_cannot_be_moved_to_a_second_column_of_the_same_name() {
+        let rule = "where = \"e = 'a'\"";
+        let mut stored = table(COLUMNS, rule);
+        stored.columns[1].name = "E".into();
+        stored.definition_mut().columns[1].name = "E".into();
+        assert!(SourcePolicy::new(limits(rule), None).check(&stored).is_err());
+    }
+
+    #[test]
+    fn filtered_table_is_read_only_by_its_own_key() {
+        let rule = "where = 'id > 1'";
+        let actual = table("e varchar(99) NOT NULL, UNIQUE KEY u (e)", rule);
+        let mut stored = actual.clone();
+        let key = stored.key.as_mut().unwrap();
+        key.index = "u".into();
+        key.columns = vec![1];
+        let policy = SourcePolicy::new(limits(rule), None);
+        assert_eq!(policy.sendable_rows(&actual, Some(&actual)), SendableRows::All);
+        assert_eq!(policy.sendable_rows(&stored, Some(&actual)), SendableRows::Events);
+    }
+
+    #[test]
+    fn secret_allows_neither_an_added_hash_nor_a_filter_on_members() {
+        let is_allowed = |limit: &str, columns: &str, rule: &str| {
+            let secret = SecretLimits::new("src".into(), limits(limit));
+            secret.check(&table(columns, rule)).is_ok()
+        };
+        assert!(!is_allowed("", COLUMNS, "mask = { n = { hash = { secret = 'a' } } }"));
+        let filter = "where = \"e = 'a'\"";
+        assert!(is_allowed(filter, COLUMNS, filter));
+        assert!(!is_allowed(filter, "e enum('a','b')", filter));
     }
 
     #[test]

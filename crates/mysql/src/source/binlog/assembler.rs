@@ -312,7 +312,7 @@ impl Assembler {
             Err(MapError::Damaged(error)) => Err(self.corrupt(error)),
             Err(error @ MapError::Unnamed(_)) => Err(self.refused(
                 error.to_string(),
-                "column names, because the source's secret limits the table's columns or rows",
+                "column names, because the table has masks, or the source's secret limits it",
                 self.scope.flavor.advice("binlog_row_metadata", "'FULL'").then(Remedy::Resync),
             )),
             Err(MapError::Mismatch { .. }) if self.is_observing => {
