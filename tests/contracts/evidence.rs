@@ -11,7 +11,7 @@ use crate::support::servers::servers;
 use crate::support::wait::{has_applied, until};
 
 pub(super) const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(1), n INT)";
-const SHARDS: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nadd = { shard = { from = \"table\", origin = true } }";
+pub(super) const SHARDS: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nadd = { shard = { from = \"table\", origin = true } }";
 
 pub(super) fn cluster_with(name: &str, statements: &[&str], rule: &str) -> TestCluster {
     let mut cluster = TestCluster::builder(name).one_peer().build();
@@ -691,4 +691,52 @@ fn p14_gap_must_be_accepted_if_the_old_rule_no_longer_fits() {
     cluster.await_failure("PEER1711");
     cluster.run_suggested_commands();
     assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_wider_condition_that_is_undone_claims_no_foreign_row() {
+    for on_delete in ["apply", "skip"] {
+        let rule = |bound| format!("where = \"n < {bound}\"\non_delete = \"{on_delete}\"");
+        let mut cluster = cluster_with("undone", &[TABLE, "INSERT INTO {}.t VALUES (1, 'a', 1)"], &rule(100));
+        cluster.start_job();
+        cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z', 500)"]);
+        set_rule(&mut cluster, &rule(1000));
+        cluster.cli(&["submit", "--update", &cluster.file()]);
+        cluster.await_failure("PEER1315");
+        cluster.on_source(&["TRUNCATE {}.t"]);
+        set_rule(&mut cluster, &rule(100));
+        cluster.cli(&["submit", "--update", &cluster.file()]);
+        cluster.job_command("restart");
+        assert_rows(&cluster, "9z");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_drop_removes_the_rows_of_a_former_condition_too() {
+    let rows = "INSERT INTO {}.t VALUES (1, 'a', 1), (2, 'b', 60)";
+    let mut cluster = cluster_with("formerdrop", &[TABLE, rows], "where = \"n < 100\"");
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (9, 'z', 500)"]);
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    set_rule(&mut cluster, "where = \"n < 50\"");
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.on_source(&["DROP TABLE {}.t"]);
+    cluster.job_command("resume");
+    assert_rows(&cluster, "9z");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_resync_of_another_table_approves_no_schema_change() {
+    let setup = [TABLE, "CREATE TABLE {}.u LIKE {}.t", "INSERT INTO {}.t VALUES (1, 'a', 1)"];
+    let cluster = cluster_with("unapproved", &setup, "on_delete = \"skip\"");
+    cluster.start_job();
+    cluster.on_source(&["DROP TABLE {}.t"]);
+    cluster.await_failure("PEER1318");
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.u"), "--yes"]);
+    assert_eq!(cluster.status()["state"], "failed");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }

@@ -77,6 +77,7 @@ fn p15_gap_or_staging_table_does_not_bypass_on_ddl() {
         [UNKNOWN_ALTER, "TRUNCATE {}.t"],
         [UNKNOWN_ALTER, "DROP TABLE {}.t"],
         ["ALTER TABLE {}.t ADD a INT AUTO_INCREMENT UNIQUE", "TRUNCATE {}.t"],
+        ["ALTER TABLE {}.t ADD a INT AUTO_INCREMENT UNIQUE", "DROP TABLE {}.t"],
     ] {
         let mut cluster = cluster_with(
             "ddlgap",
@@ -110,4 +111,60 @@ fn p15_gap_needs_approval_if_its_cascades_reach_a_column_that_only_the_target_ha
     assert_eq!(cluster.target_number("SELECT own FROM {}.leaf"), 7);
     cluster.run_suggested_commands();
     assert_rows(&cluster, "2a");
+}
+
+const ARCHIVE: &str = "table = \"t\"\non_delete = { set = \"gone\" }";
+/// Leaves row 2 only in an archive.
+const CHURN: &str = "INSERT INTO {}.t VALUES (2, 'b', 2), (3, 'c', 3); DELETE FROM {}.t WHERE id = 2";
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_archive_that_enters_the_job_gets_the_rows_that_are_deleted_before_its_copy() {
+    let rule = ARCHIVE.replace("\"t\"", "'/t|u/'");
+    let setup = [&TABLE.replace(".t", ".u"), "CREATE TABLE {}.outside LIKE {}.u"];
+    for entry in ["CREATE TABLE {}.t LIKE {}.outside", "RENAME TABLE {}.outside TO {}.t"] {
+        let cluster = cluster_with("entering", &setup, &rule);
+        cluster.start_job();
+        cluster.run_while_paused(&[entry, CHURN]);
+        assert_rows(&cluster, "2b,3c");
+    }
+    let shared = "table = '/t|u/'\non_delete = \"skip\"\nmerge = true";
+    for (rule, later) in [
+        (&*rule, "ALTER TABLE {}.t ADD w INT"),
+        (&rule, "DROP TABLE {}.t"),
+        (shared, "DO 0"),
+    ] {
+        let cluster = cluster_with("entering", &setup, rule);
+        cluster.start_job();
+        cluster.run_while_paused(&["RENAME TABLE {}.outside TO {}.t", CHURN, later]);
+        cluster.await_failure("PEER1318");
+        cluster.run_suggested_commands();
+        cluster.await_state("streaming");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_resync_after_an_unlogged_index_keeps_the_backlog_of_an_archive() {
+    let cluster = cluster_with("unloggedkey", &[TABLE], ARCHIVE);
+    cluster.start_job();
+    cluster.job_command("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[CHURN, "SET sql_log_bin = 0", "CREATE INDEX i ON {}.t (n)"]);
+    cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    cluster.job_command("resume");
+    assert_rows(&cluster, "2b,3c");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_rename_to_another_rule_asks_before_it_drops_rows_that_the_job_found() {
+    let rules = "table = \"u\"\nwhere = \"id < 9\"\n[[tables]]\nschema = \"{}\"";
+    let mut cluster = cluster_with("foundrows", &[TABLE], rules);
+    cluster.on_target(&["CREATE DATABASE {}", TABLE, "INSERT INTO {}.t VALUES (1, 'z', 1)"]);
+    cluster.job.start = "now";
+    cluster.start_job();
+    cluster.on_source(&["RENAME TABLE {}.t TO {}.u"]);
+    cluster.await_failure("PEER1318");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }

@@ -1,9 +1,11 @@
 //! The decision table of `peer_replication::contract`, cell by cell on real servers, and the evidence for ownership.
 
+mod cascades;
 mod cell;
 mod evidence;
 mod gaps;
 mod reference;
+mod shards;
 mod statements;
 mod topic;
 

@@ -154,11 +154,13 @@ impl ApplyJob {
     /// Returns whether the job ends when its copy is complete. Always false while a change to the job's table selection is
     /// pending.
     pub fn ends_with_copy(&self, progress: &Progress) -> bool {
-        self.spec.source.start == StartPoint::SnapshotOnly
-            && !progress
-                .scope
-                .as_deref()
-                .is_some_and(|scope| self.limits.has_other_scope(scope))
+        self.spec.source.start == StartPoint::SnapshotOnly && !self.has_pending_scope(progress)
+    }
+
+    /// Returns whether an update or a resynchronization has been requested that `progress` does not show yet.
+    pub fn has_pending_scope(&self, progress: &Progress) -> bool {
+        let recorded = progress.scope.as_deref();
+        recorded.is_some_and(|scope| self.limits.has_other_scope(scope))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::try_join_all;
 use itertools::Itertools;
+use peer_flow::sink::ApplyJob;
 use peer_replication::contract::{Reaction, TableEvent, surplus_reaction};
 use peer_replication::copy::deferred_indexes;
 use peer_replication::diagnostic::Action;
@@ -69,6 +70,15 @@ impl<'a> TableManager<'a> {
     /// Checks for triggers that were created on the job's tables. Depending on the job's settings, either drops them or fails.
     pub(crate) async fn check_triggers(&mut self) -> Result<(), Error> {
         self.tables.check_triggers(self.committer.owner()).await
+    }
+
+    /// See `contracts::require_no_lost_rows`. Does nothing while an update is pending, which may be the one that restores the rows.
+    pub(crate) async fn check_lost_rows(&mut self, job: &ApplyJob) -> Result<(), Error> {
+        let (owner, progress) = self.committer.owner_and_progress();
+        if job.has_pending_scope(progress.get()) {
+            return Ok(());
+        }
+        contracts::require_no_lost_rows(owner, &progress.get().tables).await
     }
 
     pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
@@ -228,7 +238,9 @@ impl<'a> TableManager<'a> {
         let known = &progress.get().tables;
         let has_origin = source.transforms().origin_filter().is_some();
         let declares_merge = source.map.as_ref().is_some_and(|map| map.merge);
-        let has_other_rows = has_origin || declares_merge || others.iter().any(|other| other.may_have_rows(known));
+        let present: Vec<_> = others.iter().filter(|other| other.may_have_rows(known)).collect();
+        contracts::report_lost_rows(&mut *owner.control().await?, &meta, &job, &present).await?;
+        let has_other_rows = has_origin || declares_merge || !present.is_empty();
         let is_abandoned = progress.get().catalog.is_abandoned(source);
         let mut existing_rows = self.tables.existing_rows().clone();
         // An origin column, and the job's own record, say whose the rows are.
@@ -252,6 +264,11 @@ impl<'a> TableManager<'a> {
             ExistingTable::Sync if is_copied => ExistingTable::Sync,
             _ => ExistingTable::Empty,
         };
+        // A copy would leave those of the shard's old rows that the source has since deleted.
+        let is_sliced = source.contract().boundary().is_some() && source.contract().history().provenance != RowProvenance::Mixed;
+        if is_copied && is_sliced && has_own_rows && has_other_rows && existing == ExistingTable::Empty {
+            return Err(contracts::occupied_slice_error(source));
+        }
         if matches!(existing, ExistingTable::Truncate | ExistingTable::Drop) {
             contracts::take_on_empty(source, role, &existing_rows);
         }
@@ -261,8 +278,7 @@ impl<'a> TableManager<'a> {
             source.keep_generated(&Column::all(&found.unwrap_or_default()));
         }
         let table = source.on_target().into_owned();
-        let is_in_use =
-            others.iter().any(|other| other.may_have_rows(known)) || existing_tables.iter().any(|other| other.name == table.name);
+        let is_in_use = !present.is_empty() || existing_tables.iter().any(|other| other.name == table.name);
         if is_in_use && !others.is_empty() && existing != ExistingTable::Sync {
             let mut ddl = owner.connect_for_schema_change().await?;
             self.committer
@@ -308,7 +324,7 @@ refusal.fix = Action::sql("SET sql_log_bin = 0").then(refusal.fix.clone()).note(
         let preparing = Box::pin(async {
             let others = shared::others(&mut session, &meta, &job, tables, table).await?;
             if let Some(known) = known {
-                contracts::move_boundary(&mut session, known, table, settings.existing_rows()).await?;
+                contracts::move_boundary(&mut session, known, table, settings.existing_rows(), is_requested).await?;
                 contracts::join(&mut session, &meta, &job, table, &others).await?;
             }
             if is_requested {

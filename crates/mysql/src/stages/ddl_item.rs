@@ -5,6 +5,7 @@
 //! transactions in that set, because the copy includes them. A table that the target already has skips nothing if its definition has
 //! not changed again.
 
+use peer_replication::contract::enters_by_resync;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::JobSpec;
 use peer_replication::redactable;
@@ -69,13 +70,18 @@ pub(crate) async fn complete(
     Ok(())
 }
 
-/// Lets the stream apply all later changes to those of `known` that were looked up, unless the backlog may change their definitions.
+/// Lets the stream apply all later changes to the tables that were looked up, unless the backlog may change their definitions. The copy
+/// of a table that is not in `known` includes those changes, except for an archive.
 async fn close_gaps(session: &mut Session, ddl: &mut Ddl, known: &[TableSchema]) -> Result<(), Error> {
     let replacements: Vec<_> = ddl
         .steps
         .iter_mut()
         .filter_map(|step| match step {
-            DdlStep::Replace { table, by } if known.iter().any(|known| known.name == *table) => by.as_mut(),
+            DdlStep::Replace { table, by: Some(by) }
+                if enters_by_resync(&by.table) || known.iter().any(|known| known.name == *table) =>
+            {
+                Some(by)
+            }
             _ => None,
         })
         .collect();

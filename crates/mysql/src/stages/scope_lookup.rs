@@ -245,7 +245,7 @@ impl ScopeLookup {
 
     /// Returns the definition of a known table at `position`, under the new rules. Returns `None` if the table's current
     /// definition must be used instead. That happens if the table is new to the job, if the new rules need columns that were
-    /// added later, or if the table was altered with binary logging off.
+    /// added later, or if its columns were altered with binary logging off.
     async fn logged_definition(
         &mut self,
         name: &TableName,
@@ -273,13 +273,19 @@ impl ScopeLookup {
             let end = positions::binlog_end(session).await?;
             logged_ddl::between(session, position, &end, processed).await
         });
-        let is_explained = reading.await?.as_ref().zip(present).is_none_or(|(statements, present)| {
-            let relevant: Vec<_> = statements.iter().filter(|statement| statement.may_change(&names)).collect();
-            let columns = known.columns.iter().chain(&present.columns).map(|column| &column.name);
-            let mut unmatched =
-                columns.filter(|name| known.definition.column(name).is_none() || present.definition.column(name).is_none());
-            !relevant.is_empty() && unmatched.all(|name| relevant.iter().any(|statement| statement.may_affect_column(name)))
-        });
+        let Some((statements, present)) = reading.await?.as_ref().zip(present) else {
+            return Ok(Some(known));
+        };
+        let relevant: Vec<_> = statements.iter().filter(|statement| statement.may_change(&names)).collect();
+        if relevant.is_empty() {
+            // The table was altered without logging. The backlog still fits it if that has only changed an index, for example.
+            let is_decodable = present.columns == known.columns && present.key == known.key;
+            return Ok(is_decodable.then(|| present.clone()));
+        }
+        let columns = known.columns.iter().chain(&present.columns).map(|column| &column.name);
+        let is_explained = columns
+            .filter(|name| known.definition.column(name).is_none() || present.definition.column(name).is_none())
+            .all(|name| relevant.iter().any(|statement| statement.may_affect_column(name)));
         Ok(is_explained.then_some(known))
     }
 

@@ -55,6 +55,8 @@ pub struct ExpectedTable {
     pub stale_columns: Vec<String>,
     /// The columns that only the target had, and that the source now has too.
     pub claimed_columns: Vec<String>,
+    /// The columns that another shard added first. They are stale too, unless they still have their default in all of the job's rows.
+    pub adopted_columns: Vec<String>,
 }
 
 impl ExpectedTable {
@@ -88,6 +90,7 @@ impl<'a> Reconciliation<'a> {
             retired_columns: self.retired_columns.to_vec(),
             stale_columns: Vec::new(),
             claimed_columns: Vec::new(),
+            adopted_columns: Vec::new(),
         };
         table.intent.renamed_columns = self.renames();
         self.remove_columns(&mut table);
@@ -162,6 +165,10 @@ impl<'a> Reconciliation<'a> {
                 if column.default.is_none() {
                     column.allow_null();
                 }
+                // After DROP DEFAULT, an insert cannot omit even a nullable column.
+                if column.is_nullable && column.generated.is_none() {
+                    column.default.get_or_insert(ColumnDefault::Null);
+                }
             }
             if is_recorded && !is_protected {
                 table.retired_columns.push(name.clone());
@@ -229,7 +236,11 @@ impl<'a> Reconciliation<'a> {
             {
                 table.claimed_columns.push(name.clone());
             }
-            table.stale_columns.extend(is_stale.then(|| name.clone()));
+            if is_stale {
+                table.stale_columns.push(name.clone());
+            } else if old.is_none() {
+                table.adopted_columns.push(name.clone());
+            }
             let narrows = self.may_narrow && !is_stale && self.applies(TableEvent::NarrowColumn);
             let is_redefined = old.is_some_and(|old| column_likeness(old, wanted) == Likeness::Different);
             let is_usable = column_difference(&wanted.into(), &own.into()).is_none() && !rounds_floats(own, wanted);
@@ -282,7 +293,7 @@ impl<'a> Reconciliation<'a> {
     ) -> Result<ColumnDefinition, Box<ColumnConflict>> {
         let others = self.shard_columns(&wanted.name);
         let is_widened = stores(wanted, own);
-        let is_converted = !is_widened && !stores(own, wanted);
+        let is_converted = !is_widened && !stores(own, wanted) || is_redefined && self.recollates_shared_key(own, wanted);
         let is_too_narrow = !is_widened && !is_converted && !others.iter().all(|other| stores(preferred, other));
         let mut column = if is_too_narrow { own.clone() } else { preferred.clone() };
         // The rows of a writer that omits the column have its default, which therefore must not change.
@@ -314,6 +325,15 @@ impl<'a> Reconciliation<'a> {
             }));
         }
         Ok(column)
+    }
+
+    /// Whether a unique key would compare the values of another shard by a collation under which they may not be distinct.
+    fn recollates_shared_key(&self, own: &ColumnDefinition, wanted: &ColumnDefinition) -> bool {
+        let collation = |column: &ColumnDefinition| Column::from(column).collation;
+        let mut unique = self.current.indexes.iter().filter(|index| index.is_unique());
+        collation(own) != collation(wanted)
+            && unique.any(|index| index.columns().any(|name| is_same_name(name, &own.name)))
+            && (self.shard_columns(&own.name).iter()).any(|other| collation(other) != collation(wanted))
     }
 
     /// Whether adding `wanted` gives the existing rows the values that they got from the default of `own`.

@@ -135,3 +135,11 @@ fn another_scale_of_a_float_is_a_conversion() {
     assert!(Shards::new("v DOUBLE").alter(0, "MODIFY v DOUBLE(8, 1)").is_none());
     assert!(Shards::new("v FLOAT(8, 1)").alter(0, "MODIFY v FLOAT(8, 3)").is_none());
 }
+
+#[test]
+fn unique_column_of_several_shards_is_not_given_another_collation() {
+    let recollate = "MODIFY a VARCHAR(9) CHARSET latin1 COLLATE latin1_swedish_ci";
+    let column = "a VARCHAR(9) CHARSET latin1 COLLATE latin1_bin";
+    assert!(Shards::new(column).alter(0, recollate).is_some());
+    assert!(Shards::new(&format!("{column} UNIQUE")).alter(0, recollate).is_none());
+}

@@ -3,13 +3,19 @@
 //! A table has a gap if the job takes its definition from the source instead of the log, and so skips its changes up to that moment.
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableSchema;
+use peer_schema::table::{TableKind, TableSchema};
 
 use super::decision::{Reaction, TableEvent, Tenancy};
 
 /// Whether a resynchronization leaves the table with the same rows as the changes that it replaces.
 pub fn holds_only_current_rows(table: &TableSchema) -> bool {
     Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply
+}
+
+/// Whether a table that a statement brings into the job is resynchronized from empty. A copy ignores the changes to rows that it has not
+/// reached, so an archive would miss those that are deleted first. A shared archive cannot do so without overwriting others' rows.
+pub fn enters_by_resync(table: &TableSchema) -> bool {
+    matches!(table.contract().kind(), TableKind::Archive | TableKind::SoftDeleteArchive)
 }
 
 /// Returns those of `tables` that miss changes if `name` has a gap: that table, and all that its cascades reach.

@@ -11,8 +11,8 @@ mod rows;
 
 pub use decision::{Occupancy, Reaction, TableEvent, Tenancy};
 pub use definition::{ColumnConflict, ExpectedTable, OtherShard, Reconciliation};
-pub use gap::{affected_by_gap, holds_only_current_rows};
+pub use gap::{affected_by_gap, enters_by_resync, holds_only_current_rows};
 pub use rows::{
-    ForeignParts, changed_filter, has_key_of, is_bounded_by_condition, key_event, missed_key_event, owned_rows,
+    ForeignParts, changed_filter, has_key_of, is_bounded_by_condition, key_event, missed_key_event, owned_rows, owns_rows_by_key,
     protects_outside_rows, repeats_cascades, skipped_writes, surplus_reaction,
 };

@@ -64,6 +64,12 @@ pub fn is_bounded_by_condition(table: &TableSchema) -> bool {
     contract.boundary().is_some() && contract.target() == TargetRole::Replica && table.transforms().origin_filter().is_none()
 }
 
+/// Whether only its key shows that a row is the job's, because the table is shared with writers that have no boundary.
+pub fn owns_rows_by_key(table: &TableSchema) -> bool {
+    let contract = table.contract();
+    contract.history().provenance == RowProvenance::Mixed && contract.target() == TargetRole::Replica
+}
+
 /// Whether a resynchronization must stop at a row outside the boundary that has the key of one of the source's rows.
 pub fn protects_outside_rows(table: &TableSchema) -> bool {
     is_bounded_by_condition(table) && table.state.resync_command != Some(ResyncCommand::Explicit)

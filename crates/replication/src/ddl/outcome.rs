@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use peer_schema::sql::name::TableName;
+use peer_schema::sql::name::{TableName, is_helper_table};
 use peer_schema::table::{TableSchema, TableState, reshape};
 
 use crate::ddl::mask_guard;
@@ -50,6 +50,11 @@ impl Entry {
 
     fn is_complete(&self) -> bool {
         self.copy.as_ref().is_none_or(|row| row.is_done)
+    }
+
+    /// Whether the current copy has written or compared any rows.
+    fn has_rows(&self) -> bool {
+        self.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some())
     }
 
     fn is_ahead(&self, gtid: &TransactionId) -> bool {
@@ -349,6 +354,7 @@ impl DdlOutcome {
 
     /// Returns the changes to `progress`, which must be the same value that was passed to `begin`.
     pub fn finish(mut self, progress: &Progress) -> ProgressEdit {
+        self.recopy_reattached_children(progress);
         self.recopy_children(progress);
         let mut edit = ProgressEdit::new(progress);
         for Entry { table, copy, indexes } in self.entries {
@@ -363,6 +369,31 @@ impl DdlOutcome {
             .remove(&progress.copy, self.removed.iter().filter_map(|indexes| indexes.1).collect());
         edit.catalog = Some(self.catalog).filter(|catalog| *catalog != progress.catalog);
         edit
+    }
+
+    /// Restarts the copy of a table whose key no longer refers to the old table of an online schema change, if that was a child itself.
+    /// Cascades have then passed through it on the source, but not on the target.
+    fn recopy_reattached_children(&mut self, progress: &Progress) {
+        let old_parents = |table: &TableSchema| {
+            let unlogged = table.cascades.iter().filter(|cascade| cascade.is_unlogged);
+            unlogged.filter(|cascade| is_helper_table(&cascade.parent.table)).count()
+        };
+        let is_child = |name: &TableName| {
+            let mut tables = progress.tables.iter();
+            tables.any(|table| table.name == *name && table.has_unlogged_cascades())
+        };
+        for entry in &mut self.entries {
+            let Some(before) = entry.indexes.0.map(|at| &progress.tables[at]) else {
+                continue;
+            };
+            let after = &entry.table;
+            let may_have_missed_cascade = old_parents(after) < old_parents(before)
+                && (after.cascades.len() < before.cascades.len()
+                    || after.cascades.iter().any(|cascade| is_child(&cascade.parent)));
+            if may_have_missed_cascade && entry.has_rows() {
+                entry.schedule_recopy(ExistingRowsAction::Compared);
+            }
+        }
     }
 
     /// Restarts the copy of child tables that already have rows on the target while a parent's copy is unfinished. The target can
@@ -388,9 +419,7 @@ impl DdlOutcome {
                     .filter(|cascade| cascade.is_unlogged && cascade.parent != table.name);
                 parents.any(|cascade| is_unfinished(self, &cascade.parent))
             };
-            let is_due = |entry: &Entry| {
-                entry.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some()) && has_unfinished_parent(&entry.table)
-            };
+            let is_due = |entry: &Entry| entry.has_rows() && has_unfinished_parent(&entry.table);
             if let Some(at) = self.entries.iter().position(is_due) {
                 self.entries[at].schedule_recopy(ExistingRowsAction::Compared);
                 continue;

@@ -96,8 +96,13 @@ fn continue_job(action: &mut ActionParts, diagnostic: &Diagnostic, spec: &JobSpe
         None if matches!(action.steps.last(), Some(ActionStep::Job { .. })) => return,
         Some(remedy @ (Remedy::Resync | Remedy::ResyncKeepingPosition | Remedy::ResyncTable)) => {
             let table = subjects.table.as_ref().filter(|_| remedy == Remedy::ResyncTable);
-            action.continuation.push(resync(spec, table));
+            let sources = table.map(|target| source_names(&spec.tables, &spec.selection, target));
+            action.continuation.push(resync(spec, sources.as_deref().unwrap_or_default()));
             action.effect = resync_effect(spec, diagnostic.code, remedy == Remedy::Resync);
+            // A pattern hides which source tables write to that table.
+            if sources.is_some_and(|sources| sources.is_empty()) {
+                action.effect.push_str(" Without --table, it affects every table.");
+            }
             is_released = true;
         }
         Some(Remedy::Skip) => {
@@ -120,10 +125,9 @@ fn continue_job(action: &mut ActionParts, diagnostic: &Diagnostic, spec: &JobSpe
     }
 }
 
-/// `target` is a table's name on the target; `None` stands for all tables.
-fn resync(spec: &JobSpec, target: Option<&TableName>) -> ActionStep {
-    let sources = target.map(|target| source_names(&spec.tables, &spec.selection, target));
-    let names: Vec<String> = sources.iter().flatten().map(ToString::to_string).collect();
+/// No `sources` stand for all tables.
+fn resync(spec: &JobSpec, sources: &[TableName]) -> ActionStep {
+    let names: Vec<String> = sources.iter().map(ToString::to_string).collect();
     let mut options: Vec<&str> = names.iter().flat_map(|name| ["--table", name.as_str()]).collect();
     if spec.has_loop_guard() {
         options.extend(["--wins", "source"]);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use peer_schema::definition::ForeignKey;
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::table::Transforms;
+use peer_schema::table::{OnDelete, RowKind, Transforms};
 
 use crate::scope::matcher::Matcher;
 use crate::scope::rule::{SelectedTable, TableRule};
@@ -24,6 +24,12 @@ impl TableSelector {
     /// Returns how a table with this name is replicated; `None` if the job does not select it.
     pub fn choice(&self, name: &TableName) -> Option<SelectedTable> {
         choose_one(&self.exact, &self.selection, name)
+    }
+
+    /// Whether a table with this name would be an archive on the target.
+    pub fn keeps_deleted_rows(&self, name: &TableName) -> bool {
+        let rule = self.choice(name).and_then(|chosen| chosen.rule);
+        self.selection.skip.contains(&RowKind::Delete) || rule.is_some_and(|rule| rule.transforms.on_delete != OnDelete::Apply)
     }
 
     /// Whether a rule can match tables of this schema.

@@ -1,10 +1,10 @@
-//! The applier's periodic work: closing idle connections, sending heartbeats and checking for new triggers.
+//! The applier's periodic work: closing idle connections, sending heartbeats, and checking for new triggers and lost rows.
 //!
 //! `applier` runs it between items and while it waits.
 
 use std::time::Duration;
 
-use peer_flow::sink::SinkMeter;
+use peer_flow::sink::{ApplyJob, SinkMeter};
 use peer_flow::timer::next_aligned;
 use tokio::time::{Instant, sleep_until};
 
@@ -15,13 +15,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A heartbeat is sent at the first poll after this long without a commit or a heartbeat, which is every 2 s for an idle job. Other
 /// peers may take over the job after 3 s.
 const QUIET_MAX: Duration = Duration::from_millis(1500);
-/// Interval between checks for newly created triggers (a guess). Each check is one query.
-const TRIGGERS_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval between checks for newly created triggers and for lost rows (a guess). Each check is one query.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     due_at: Instant,
-    triggers_at: Instant,
+    checked_at: Instant,
     heartbeat_at: Instant,
 }
 
@@ -30,7 +30,7 @@ impl Default for Maintenance {
         let now = Instant::now();
         Self {
             due_at: next_aligned(POLL_INTERVAL),
-            triggers_at: now,
+            checked_at: now,
             heartbeat_at: now,
         }
     }
@@ -52,14 +52,21 @@ impl Maintenance {
     }
 
     /// Runs the maintenance that is due. `is_between` means that nothing is in flight and no transaction is open.
-    pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
+    pub(crate) async fn run(
+        &mut self,
+        target: &mut Target,
+        job: &ApplyJob,
+        meter: &SinkMeter,
+        is_between: bool,
+    ) -> Result<(), Error> {
         let now = Instant::now();
         self.due_at = next_aligned(POLL_INTERVAL);
         meter.set_writer_limit(target.queue().writer_limit());
         target.maintain(is_between).await?;
-        if is_between && now - self.triggers_at >= TRIGGERS_INTERVAL {
+        if is_between && now - self.checked_at >= CHECK_INTERVAL {
             target.table_manager().check_triggers().await?;
-            self.triggers_at = now;
+            target.table_manager().check_lost_rows(job).await?;
+            self.checked_at = now;
         }
         if now - self.heartbeat_at >= QUIET_MAX && meter.is_source_healthy() {
             target.committer().owner().send_heartbeat();

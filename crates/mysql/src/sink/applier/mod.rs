@@ -50,8 +50,9 @@ impl<'a> Applier<'a> {
 
     /// Applies items until the stream ends, the target fails or `stop` is cancelled. A commit in progress is completed.
     pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
-        let policy = self.pipeline.job().limits.conflict_policy();
-        self.pipeline.target().tables().set_policy(policy);
+        let job = self.pipeline.job();
+        self.pipeline.target().tables().set_policy(job.limits.conflict_policy());
+        self.pipeline.target().table_manager().check_lost_rows(job).await?;
         self.pipeline.report_scope();
         // An earlier stream or a crashed owner may not have finished emptying or recreating tables.
         self.prepare_tables(&mut items, stop).await?;

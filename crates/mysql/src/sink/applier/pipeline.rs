@@ -336,7 +336,7 @@ impl<'a> ApplyPipeline<'a> {
         if is_between && self.empty.are_due() {
             self.commit_empty().await?;
         }
-        Ok(Box::pin(self.maintenance.run(self.target, self.report.meter(), is_between)).await?)
+        Ok(Box::pin(self.maintenance.run(self.target, self.job, self.report.meter(), is_between)).await?)
     }
 
     pub(super) fn grant_credit(&mut self) {

@@ -4,11 +4,13 @@
 //! Used by `resolver` inside an open transaction, row by row in source order. Conflicting rows are read with locks, so that they
 //! are unchanged when the resolution commits. This module only follows the policy. It repeats no cascade, and commits nothing.
 
+use std::slice;
+
 use peer_replication::apply::concurrent::{KeyChange, Resolution};
 use peer_replication::apply::{
     ConflictKind, ConflictPolicy, GroupTables, NetEffect, OnConflict, RowCheck, RowDisplay, SourceChange, TableEffect,
 };
-use peer_replication::contract::is_bounded_by_condition;
+use peer_replication::contract::{is_bounded_by_condition, owns_rows_by_key};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
@@ -143,8 +145,8 @@ impl RowResolver<'_> {
                 conflict.resolution.outcome = OnConflict::Pause;
             }
             if conflict.resolution.outcome == OnConflict::SourceWins
-                && after.is_some()
-                && self.collides_outside_boundary(change.table(), &blocking).await?
+                && let Some(after) = after
+                && self.collides_with_other_writer(change.table(), after, &blocking).await?
             {
                 conflict.resolution.outcome = OnConflict::Pause;
             }
@@ -504,29 +506,34 @@ impl RowResolver<'_> {
         self.search().matches_any(&key, true, &[Some(after.clone())]).await
     }
 
-    /// Whether one of the rows with the new row's unique values may be outside the job's `where`. A functional key cannot be searched.
-    async fn collides_outside_boundary(&mut self, id: SchemaId, blocking: &BlockingRows) -> Result<bool, Error> {
-        let Some(table) = self
-            .bounded_tables
-            .get(id.0 as usize)
-            .filter(|table| is_bounded_by_condition(table))
-        else {
+    /// Whether a row with one of the unique values of `row` may belong to another shard or an application. A functional key cannot be
+    /// searched.
+    async fn collides_with_other_writer(&mut self, id: SchemaId, row: &Row, blocking: &BlockingRows) -> Result<bool, Error> {
+        let Some(table) = self.bounded_tables.get(id.0 as usize) else {
             return Ok(false);
         };
+        let has_functional_key = (table.definition.indexes.iter()).any(|index| index.is_unique() && index.is_functional());
         let duplicates = match &blocking.duplicate_condition {
-            _ if table
-                .definition
-                .indexes
-                .iter()
-                .any(|index| index.is_unique() && index.is_functional()) =>
-            {
-                "TRUE"
-            }
+            _ if has_functional_key => "TRUE",
             Some(duplicates) => duplicates,
             None => return Ok(false),
         };
-        let outside = outside_rows(self.bounded_tables, table.target_name());
-        self.search().has_row(&format!("{duplicates} AND {outside}")).await
+        let mut foreign = Vec::new();
+        if is_bounded_by_condition(table) {
+            foreign.push(outside_rows(slice::from_ref(table), table.target_name()));
+        }
+        if owns_rows_by_key(table) {
+            foreign.push(if self.sql.has_key() {
+                format!("NOT {}", self.sql.key_condition(row)?)
+            } else {
+                "TRUE".to_owned()
+            });
+        }
+        if foreign.is_empty() {
+            return Ok(false);
+        }
+        let condition = format!("({duplicates}) AND ({})", foreign.join(" OR "));
+        self.search().has_row(&condition).await
     }
 
     fn overwrite_failed(&self) -> Error {

@@ -181,7 +181,17 @@ pub(super) async fn plan(
             || intent.removes_rows()
             || planned.current.columns.is_empty();
         if !is_replayed {
-            planned.reconcile(&mut after, tenancy, &others, earlier.attempt)?;
+            let adopted = planned.reconcile(&mut after, tenancy, &others, earlier.attempt)?;
+            for column in planned
+                .current
+                .columns
+                .iter()
+                .filter(|column| has_name(&adopted, &column.name))
+            {
+                if contracts::has_written_values(session, before, &planned.current, column).await? {
+                    planned.stale_columns.push(column.name.clone());
+                }
+            }
         }
     }
     contracts::require_intact_keys(&planned.name, &planned.current, &foreign, planned.model())?;
@@ -318,7 +328,8 @@ pub(super) fn replacement_objection(at: &DdlContext) -> Option<Error> {
 
 /// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.
 pub(super) fn staging_objection(at: &DdlContext) -> Option<Error> {
-    if at.mode != DdlMode::Skip || !matches!(at.ddl.kind, DdlKind::Truncate | DdlKind::DropColumn | DdlKind::AlterTable) {
+    use DdlKind::{AlterTable, DropColumn, DropDatabase, DropTable, Truncate};
+    if at.mode != DdlMode::Skip || !matches!(at.ddl.kind, Truncate | DropColumn | AlterTable | DropTable | DropDatabase) {
         return None;
     }
     let names = at.ddl.steps.iter().flat_map(DdlStep::tables);
@@ -570,14 +581,15 @@ impl TargetChange {
         foreign
     }
 
-    /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
+    /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`. Returns
+    /// `ExpectedTable::adopted_columns`.
     fn reconcile(
         &mut self,
         table: &mut TableSchema,
         tenancy: Tenancy,
         others: &[SharedTableWriter],
         attempt: &Attempt,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<String>, Error> {
         // Renames and drops must not be repeated, and the definition does not show whether they or another job's change have run.
         let is_interrupted = attempt.is_begun() && *attempt != self.attempt();
         let reconciliation = Reconciliation {
@@ -593,7 +605,7 @@ impl TargetChange {
         };
         let expected = reconciliation
             .expected()
-            .map_err(|conflict| contracts::column_conflict_error(table, &self.current, &conflict))?;
+            .map_err(|conflict| contracts::column_conflict_error(table, others, &self.current, &conflict))?;
         let wider = Reconciliation {
             may_narrow: false,
             ..reconciliation
@@ -625,7 +637,7 @@ impl TargetChange {
         };
         self.is_reconciled = true;
         table.amend_contract(|history| history.retired_columns = expected.retired_columns);
-        Ok(())
+        Ok(expected.adopted_columns)
     }
 
     /// Lets the statement succeed on rows that differ from the source's. Returns whether it now leaves out unique keys.

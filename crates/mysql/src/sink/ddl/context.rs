@@ -8,7 +8,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
 use peer_replication::redactable;
 use peer_replication::scope::{ProtectedSchemas, TableSelector, with_map};
-use peer_replication::stream::{Ddl, DdlStep};
+use peer_replication::stream::{Ddl, DdlKind, DdlStep};
 use peer_schema::definition::compare::DefinitionDifference;
 use peer_schema::definition::{ServerVersion, TableDefinition, for_target, unportable_columns};
 use peer_schema::sql::name::{TableName, has_name};
@@ -98,14 +98,18 @@ impl DdlContext {
         if reaction != Reaction::Stop {
             return Ok(reaction);
         }
+        // A resynchronization would also skip the deletes that follow the statement, and cannot repeat them in a shared table.
+        let drops = self.ddl.steps.iter().filter(|step| matches!(step, DdlStep::Drop { .. }));
+        let drops_one_table = self.ddl.kind == DdlKind::DropTable && drops.count() == 1;
         let fix = match (self.role, event) {
-            (TargetRole::Active, TableEvent::Truncate | TableEvent::DropTable) => Remedy::Skip,
+            (_, TableEvent::Truncate) | (TargetRole::Active, TableEvent::DropTable) => Remedy::Skip,
+            (_, TableEvent::DropTable) if drops_one_table => Remedy::Skip,
             _ => Remedy::Resync,
         };
-        let note = if surplus_reaction(table) == Reaction::Skip {
-            "The source table's old rows stay until you delete them."
-        } else {
-            ""
+        let note = match (surplus_reaction(table), fix) {
+            (Reaction::Skip, Remedy::Skip) => "The source table's old rows stay. Delete them first if their keys will be reused.",
+            (Reaction::Skip, _) => "Rows that any shard has removed until then stay until you delete them.",
+            _ => "",
         };
         Err(self.stop(table, &others, Action::from(fix).note(note)))
     }

@@ -1,6 +1,6 @@
 //! Finds what a gap in a table's changes could destroy on the target (docs/algorithms/contracts.md#gaps).
 
-use peer_replication::contract::{ForeignParts, affected_by_gap, holds_only_current_rows};
+use peer_replication::contract::{ForeignParts, Reaction, affected_by_gap, holds_only_current_rows, surplus_reaction};
 use peer_replication::ddl::DdlPolicy;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
@@ -19,7 +19,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// `tables` are all tables of the job. A gap in any other table affects nothing.
+    /// `tables` are all tables of the job. A gap in any other table affects none of them.
     pub(super) fn new(tables: &[TableSchema], name: &TableName, successor: Option<&TableSchema>) -> Self {
         Self {
             affected: affected_by_gap(tables, name).into_iter().cloned().collect(),
@@ -37,13 +37,13 @@ impl Gap {
                 .as_ref()
                 .filter(|next| next.name == table.name)
                 .unwrap_or(table);
-            if !policy.applies_all() {
-                return Ok(Some(format!("what `on_ddl` protects in {name}")));
-            }
             if !holds_only_current_rows(table) || !holds_only_current_rows(successor) {
                 return Ok(Some(format!(
                     "inserts and deletes that {name} can get only from the binary log"
                 )));
+            }
+            if !policy.applies_all() {
+                return Ok(Some(format!("what `on_ddl` protects in {name}")));
             }
             // The live table has been given up already.
             if table.state.is_staged {
@@ -56,8 +56,13 @@ impl Gap {
                 .stored_columns(&current)
                 .next()
                 .map(|column| format!("the values in column `{column}`"));
-            if let Some(part) = column.or_else(|| foreign.indexes.first().map(|index| format!("index `{index}`"))) {
+            let index = foreign.indexes.first().map(|index| format!("index `{index}`"));
+            let is_dropped = self.successor.is_none() && table.name == self.affected[0].name;
+            if let Some(part) = column.or(index).or(foreign.lost_by_staging.filter(|_| is_dropped)) {
                 return Ok(Some(format!("{part} of {name}, which only the target has")));
+            }
+            if is_dropped && surplus_reaction(table) == Reaction::Stop {
+                return Ok(Some(format!("any rows of {name} that the job has not written")));
             }
         }
         Ok(None)

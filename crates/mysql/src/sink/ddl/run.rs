@@ -174,6 +174,10 @@ impl DdlRun {
         for gap in &self.gaps {
             losses.extend(gap.at_risk(&mut self.session, &self.at.policy).await?);
         }
+        let unknown = self.at.ddl.gaps().filter(|(name, _)| self.at.outcome.table(name).is_none());
+        for (name, _) in unknown.filter(|(name, _)| self.at.wanted.keeps_deleted_rows(name)) {
+            losses.push(format!("the rows that the source has since deleted from {name}"));
+        }
         let reason = "the job cannot follow a table through the binary log";
         Ok((!losses.is_empty()).then(|| alteration::loss_objection(&self.at, reason, &losses.join(", and "))))
     }

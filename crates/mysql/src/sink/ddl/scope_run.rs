@@ -32,7 +32,7 @@ use crate::sink::committer::Committer;
 use crate::sink::ddl::gap::Gap;
 use crate::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::sink::ddl::{foreign_keys, staging};
-use crate::sink::ownership::shared_store;
+use crate::sink::ownership::notices::Notice;
 use crate::sink::table_manager::TableManager;
 use crate::sink::tables::{contracts, create, ddl_session, shared, triggers};
 use crate::sink::target_tables::TargetTables;
@@ -121,7 +121,9 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         if !exists {
             let owner = committer.owner();
             let mut control = owner.control().await?;
-            shared_store::forget(&mut control, owner.meta(), owner.job(), owner.epoch(), by.table.target_name()).await?;
+            Notice::SharedTable
+                .delete(&mut control, owner.meta(), owner.job(), owner.epoch(), by.table.target_name())
+                .await?;
         }
         let mut manager = TableManager::new(committer, registry);
         let prepared = if exists && known.is_some() {
@@ -144,6 +146,7 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         });
     }
     committer.execute(&strict_mode()).await?;
+    inside.extend(settle_lost_rows(&change, committer).await?);
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     let mut progress = change.progress_after(before, copy);
@@ -164,6 +167,19 @@ pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registr
         "tables of the job changed"
     );
     Ok(seq)
+}
+
+/// Returns the statements that delete the notices of lost rows for the tables that the change copies or gives up.
+async fn settle_lost_rows(change: &ScopeChange, committer: &mut Committer) -> Result<Vec<String>, Error> {
+    let owner = committer.owner();
+    let lost = Notice::LostRows
+        .read(&mut *owner.control().await?, owner.meta(), owner.job())
+        .await?;
+    Ok(lost
+        .iter()
+        .filter(|name| change.affects(name))
+        .map(|name| Notice::LostRows.delete_statement(owner.meta(), owner.job(), name))
+        .collect())
 }
 
 async fn require_harmless_gaps(

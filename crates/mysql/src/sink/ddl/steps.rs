@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
+use peer_replication::contract::{enters_by_resync, owned_rows};
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::diagnostic::{Action, Disposition};
 use peer_replication::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
@@ -174,6 +175,7 @@ impl Steps<'_> {
     async fn create_target(&mut self, table: &mut TableSchema) -> Result<bool, Error> {
         let others = self.at.other_writers(self.session, &table.name, table.target_name()).await?;
         shared::check(table, &others)?;
+        contracts::report_lost_rows(self.session, &self.at.meta, &self.at.job, &others.iter().collect_vec()).await?;
         let is_part = table.transforms().part_filter().is_some();
         if !is_part && others.is_empty() && table.contract().history().provenance != RowProvenance::Mixed {
             self.free_name(table.target_name(), table.schema_collation.clone()).await?;
@@ -235,7 +237,11 @@ impl Steps<'_> {
             Some(_) => {}
             None => {
                 self.create_target(&mut by.table).await?;
-                plan.old_rows = ExistingRowsAction::None;
+                plan.old_rows = if enters_by_resync(&by.table) {
+                    ExistingRowsAction::Compared
+                } else {
+                    ExistingRowsAction::None
+                };
             }
         }
         self.at.outcome.replace(&by, plan.old_rows);
@@ -438,9 +444,15 @@ impl Steps<'_> {
         Ok(())
     }
 
-    /// Deletes the rows within the boundary, or marks them as deleted, in one transaction. It is safe to repeat.
+    /// Deletes the rows within the present and former boundaries, or marks them as deleted, in one transaction. It is safe to repeat.
     async fn delete_own_rows(&mut self, source: &TableSchema) -> Result<(), Error> {
-        let part = source.owned_part(source.contract().boundary());
+        let part = source.owned_part(None);
+        let others = self.at.other_writers(self.session, &source.name, &part.name).await?;
+        let current = inspect::definition(self.session, &part.name).await?;
+        let current = current.as_ref().unwrap_or(&part.definition);
+        let Some(owned) = owned_rows(source, current, others.iter().map(|other| &other.table)) else {
+            return Ok(());
+        };
         self.at
             .protected
             .check_writable(&part.name)
@@ -460,7 +472,8 @@ impl Steps<'_> {
         } else {
             format!("DELETE FROM {name}")
         };
-        ddl_session::statement(self.session, &format!("{action} WHERE {}", filter_sql(&part)?), &[&part.name]).await?;
+        let sql = format!("{action} WHERE ({}) AND {owned}", filter_sql(&part)?);
+        ddl_session::statement(self.session, &sql, &[&part.name]).await?;
         self.session.execute("COMMIT").await.map(drop)
     }
 

@@ -5,10 +5,10 @@ pub(crate) mod fence;
 pub(crate) mod fence_row;
 pub(crate) mod heartbeats;
 pub(crate) mod meta;
+pub(crate) mod notices;
 pub(crate) mod progress_commit;
 pub(crate) mod progress_store;
 pub(crate) mod registered_session;
-pub(crate) mod shared_store;
 pub(crate) mod store;
 
 pub use meta::Meta;

@@ -25,7 +25,8 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
-use crate::sink::ownership::{conflict_store, fence_row, progress_store, shared_store};
+use crate::sink::ownership::notices::Notice;
+use crate::sink::ownership::{conflict_store, fence_row, progress_store};
 use crate::sink::session_pool::SessionPool;
 
 /// Error codes for a missing table and a missing schema.
@@ -205,7 +206,7 @@ impl Ownership {
             refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
         }
         session.execute(self.meta.purge_statement(job)).await?;
-        shared_store::purge(session, &self.meta, job).await?;
+        Notice::purge(session, &self.meta, job).await?;
         session.execute("COMMIT").await.map(drop)
     }
 

@@ -3,7 +3,6 @@
 //!
 //! It runs before the commit that marks the table for resynchronization, and can be repeated after a crash.
 
-use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
     ExpectedTable, ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, has_key_of, missed_key_event,
     owned_rows, surplus_reaction,
@@ -12,10 +11,10 @@ use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order, protected_columns, restrict_to_policy};
 use peer_replication::stream::ExistingRowsAction;
-use peer_schema::definition::{ColumnDefault, ColumnDefinition, DdlSession, ServerVersion, TableDefinition};
+use peer_schema::definition::{DdlSession, ServerVersion, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
-use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::sql::name::has_name;
 use peer_schema::table::compatibility::key_difference;
 use peer_schema::table::{Column, RowProvenance, TableSchema, TargetRole};
 use tracing::info;
@@ -106,7 +105,7 @@ pub(crate) async fn prepare(
     };
     let mut expected = reconciliation
         .expected()
-        .map_err(|conflict| contracts::column_conflict_error(table, &current, &conflict))?;
+        .map_err(|conflict| contracts::column_conflict_error(table, others, &current, &conflict))?;
     contracts::require_intact_keys(&name, &current, &foreign, expected.change())?;
     if let Some(known) = known {
         require_unused_columns(session, known, &current, &expected.claimed_columns).await?;
@@ -169,7 +168,7 @@ pub(crate) async fn admit_shard(session: &mut Session, table: &TableSchema, othe
     };
     let expected = reconciliation
         .expected()
-        .map_err(|conflict| contracts::column_conflict_error(table, &current, &conflict))?;
+        .map_err(|conflict| contracts::column_conflict_error(table, others, &current, &conflict))?;
     alter(session, &on_target, &expected, ddl_session::LOSSLESS_MODE).await
 }
 
@@ -204,9 +203,18 @@ async fn require_unused_columns(
     if known.contract().target() == TargetRole::Active || known.contract().history().provenance == RowProvenance::Mixed {
         return Ok(());
     }
-    let rows = owned_rows(known, current, [].iter()).unwrap_or_else(|| "TRUE".into());
     for column in current.columns.iter().filter(|column| has_name(claimed, &column.name)) {
-        require_no_values(session, known.target_name(), &rows, column).await?;
+        if contracts::has_written_values(session, known, current, column).await? {
+            return Err(Error::unsuitable(
+                format!("table {} on the target", known.target_name()),
+                format!(
+                    "values in column {}, which the job did not create, but which the source now has too",
+                    quote::identifier(&column.name)
+                ),
+                "no values that a resynchronization would overwrite",
+                "rename or drop that column on the target",
+            ));
+        }
     }
     Ok(())
 }
@@ -235,31 +243,4 @@ async fn require_no_marked_rows(
         "no rows that a resynchronization would remove from the archive",
         Action::edit_job(format!("restore `on_delete`, so that the rows with {marked} are kept")),
     ))
-}
-
-/// Fails if a column that only the target had, and that the source has now too, holds values of its own in the rows that match `rows`.
-async fn require_no_values(session: &mut Session, table: &TableName, rows: &str, column: &ColumnDefinition) -> Result<(), Error> {
-    let name = quote::identifier(&column.name);
-    let rows = format!("{} WHERE ({rows})", quote::table(table));
-    // An earlier owner may have added the column, and crashed before its commit. All rows then have the same default.
-    let first_value = format!("(SELECT {name} FROM {rows} LIMIT 1)");
-    let filler = match column.default {
-        _ if column.generated.is_some() => return Ok(()),
-        Some(ColumnDefault::Literal(_)) => format!("DEFAULT({name})"),
-        Some(ColumnDefault::Clock) => first_value,
-        None if !column.is_nullable => first_value,
-        _ => "NULL".to_owned(),
-    };
-    let sql = format!("SELECT 1 FROM {rows} AND NOT ({name} <=> {filler}) LIMIT 1");
-    let searching = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a search for values", async |conn| {
-        conn.query_first::<u8, _>(sql).await
-    });
-    searching.await?.map_or(Ok(()), |_| {
-        Err(Error::unsuitable(
-            format!("table {table} on the target"),
-            format!("values in column {name}, which the job did not create, but which the source now has too"),
-            "no values that a resynchronization would overwrite",
-            "rename or drop that column on the target",
-        ))
-    })
 }

@@ -9,7 +9,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::ids::JobId;
 use peer_replication::job::JobSpec;
-use peer_schema::definition::{ServerVersion, TableChange, TableDefinition};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, ServerVersion, TableChange, TableDefinition};
 use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -21,7 +21,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::owner::Owner;
 use crate::sink::ownership::meta::Meta;
-use crate::sink::ownership::shared_store;
+use crate::sink::ownership::notices::Notice;
 use crate::sink::tables::create;
 use crate::sink::tables::shared::{self, SharedTableWriter, declares_merge, has_rows_where};
 use crate::suggested_sql::rename_to_backup;
@@ -70,12 +70,17 @@ fn doubt_hidden_filter(table: &mut TableSchema, existing: &RowHistory) {
     }
 }
 
-/// Amends the contract of `table` if its rule has another boundary than that of `known`. See `take_on` for `existing`.
+/// Amends the contract of `table` if its rule has another boundary than that of `known`. See `take_on` for `existing`, and
+/// `TableManager::prepare_resync` for `is_requested`.
+///
+/// # Errors
+/// The new boundary covers rows that the job has not written, and nobody has declared whose they are.
 pub(crate) async fn move_boundary(
     session: &mut Session,
     known: &TableSchema,
     table: &mut TableSchema,
     existing: &RowHistory,
+    is_requested: bool,
 ) -> Result<(), Error> {
     let former = known.contract().boundary().map(str::to_owned);
     if former.as_deref() == table.contract().boundary() {
@@ -99,6 +104,16 @@ pub(crate) async fn move_boundary(
             history.provenance = history.provenance.max(existing.provenance);
         }
     });
+    // Once the wider boundary is recorded, those rows would count as the job's even if the update is undone.
+    let is_undeclared = !is_requested && existing.provenance == RowProvenance::Unconfirmed;
+    if gains_rows && is_undeclared && table.contract().history().provenance != RowProvenance::Mixed {
+        return Err(confirmation_error(
+            table.target_name(),
+            "rows that match only the new `where`, and that the job may not have written",
+            "only the job's rows within its `where`",
+            "To keep these rows, undo the update or set merge = true.",
+        ));
+    }
     doubt_hidden_filter(table, existing);
     Ok(())
 }
@@ -122,11 +137,48 @@ pub(crate) async fn join(
         .map(|other| (other.job.as_ref().unwrap_or(job), other.table.target_name()))
         .dedup()
         .collect();
-    if !jobs.is_empty() && are_mixed(table, others) {
-        shared_store::record(session, meta, &jobs).await?;
-        session.execute("COMMIT").await?;
+    if are_mixed(table, others) {
+        Notice::SharedTable.record(session, meta, &jobs).await?;
     }
     refresh(session, meta, job, table, others).await
+}
+
+/// Notifies `writers` that their rows are gone if their target table is missing. Call it before that table is created, after which
+/// nothing else would show the loss.
+pub(crate) async fn report_lost_rows(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    writers: &[&SharedTableWriter],
+) -> Result<(), Error> {
+    let Some(first) = writers.first() else { return Ok(()) };
+    if inspect::table_exists(session, first.table.target_name()).await? {
+        return Ok(());
+    }
+    let notified: Vec<_> = writers
+        .iter()
+        .map(|writer| (writer.job.as_ref().unwrap_or(job), &writer.table.name))
+        .collect();
+    Notice::LostRows.record(session, meta, &notified).await
+}
+
+/// Fails if another writer has reported that the rows of one of the job's `tables` are gone.
+pub(crate) async fn require_no_lost_rows(owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+    let meta = owner.meta().clone();
+    let job = owner.job().clone();
+    let lost = Notice::LostRows.read(&mut *owner.control().await?, &meta, &job).await?;
+    let Some(table) = tables.iter().find(|table| lost.contains(&table.name)) else {
+        return Ok(());
+    };
+    let name = table.target_name();
+    let fault = Diagnostic::new(
+        ErrorCode::Unsuitable,
+        format!("table {name} on the target"),
+        format!("that it was dropped, and created again without the rows of {}", table.name),
+        "the rows of every shard",
+        Remedy::ResyncTable,
+    );
+    Err(Error::refused(fault.with_table(name)))
 }
 
 /// Amends a contract if another writer has mixed its rows with the job's since the contract was recorded.
@@ -137,7 +189,12 @@ pub(crate) async fn refresh(
     table: &mut TableSchema,
     others: &[SharedTableWriter],
 ) -> Result<(), Error> {
-    if are_mixed(table, others) || shared_store::read(session, meta, job).await?.contains(table.target_name()) {
+    if are_mixed(table, others)
+        || Notice::SharedTable
+            .read(session, meta, job)
+            .await?
+            .contains(table.target_name())
+    {
         table.amend_contract(|history| history.provenance = RowProvenance::Mixed);
     }
     Ok(())
@@ -176,7 +233,7 @@ pub async fn refresh_contracts(
     if inspect::table_exists(&mut session, &TableName::new(meta.schema(), "table_definition")).await? {
         let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();
         let mut candidates = shared::possibly_shared(&mut session, &meta, job, &names).await?;
-        let mut mixed = shared_store::read(&mut session, &meta, job).await?;
+        let mut mixed = Notice::SharedTable.read(&mut session, &meta, job).await?;
         for table in &*tables {
             if candidates.remove(table.target_name())
                 && are_mixed(table, &shared::others(&mut session, &meta, job, tables, table).await?)
@@ -231,6 +288,36 @@ pub(crate) async fn tenancy(session: &mut Session, table: &TableSchema, others: 
     })
 }
 
+/// Whether one of the job's rows has another value in `column` than adding that column would have given it. `current` is the real
+/// definition of the target table. The search may take long.
+pub(crate) async fn has_written_values(
+    session: &mut Session,
+    table: &TableSchema,
+    current: &TableDefinition,
+    column: &ColumnDefinition,
+) -> Result<bool, Error> {
+    let name = quote::identifier(&column.name);
+    let rows = owned_rows(table, current, [].iter()).unwrap_or_else(|| "TRUE".into());
+    // An earlier owner may have added the column, and crashed before its commit. All rows then have the same default.
+    let first_value = format!(
+        "(SELECT {name} FROM {} WHERE ({rows}) LIMIT 1)",
+        quote::table(table.target_name())
+    );
+    let filler = match column.default {
+        _ if column.generated.is_some() => return Ok(false),
+        Some(ColumnDefault::Literal(_)) => format!("DEFAULT({name})"),
+        Some(ColumnDefault::Clock) => first_value,
+        None if !column.is_nullable => first_value,
+        _ => "NULL".to_owned(),
+    };
+    has_rows_where(
+        session,
+        table.target_name(),
+        &format!("({rows}) AND NOT ({name} <=> {filler})"),
+    )
+    .await
+}
+
 pub(crate) fn other_shards(others: &[SharedTableWriter], server: ServerVersion) -> Vec<OtherShard> {
     let shard = |other: &SharedTableWriter| OtherShard {
         who: other.who.clone(),
@@ -281,15 +368,29 @@ pub(crate) fn set_aside(table: &TableSchema, others: &[SharedTableWriter]) -> Ac
     if !others.is_empty() {
         fix = Action::manual("make the same change on every shard").then(fix);
     }
-    fix.then(Remedy::Resync)
+    let has_other_job = others.iter().any(|other| other.job.is_some());
+    let note = if has_other_job {
+        "Rename it only once for all jobs."
+    } else {
+        ""
+    };
+    fix.then(Remedy::Resync).note(note)
 }
 
 /// `current` is the real definition of the target table.
-pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefinition, conflict: &ColumnConflict) -> Error {
+pub(crate) fn column_conflict_error(
+    table: &TableSchema,
+    others: &[SharedTableWriter],
+    current: &TableDefinition,
+    conflict: &ColumnConflict,
+) -> Error {
     let name = table.target_name();
     let [found, wanted] =
         [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
-    let fix = if conflict.shard.is_none() && table.contract().history().retired_columns.contains(&conflict.current.name) {
+    let fix = if conflict.shard.is_some() {
+        // A conversion in place would change the values of shards that still have the old type, or that never get the new one.
+        set_aside(table, others)
+    } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
         let mut kept = conflict.current.clone();
         while current.column(&kept.name).is_some() {
             kept.name.push_str("_old");
@@ -301,8 +402,7 @@ pub(crate) fn column_conflict_error(table: &TableSchema, current: &TableDefiniti
             kept.sql(&current.collation, current.server.family)
         ))
     } else {
-        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
-            .note("This converts the values of all rows. Make the same change on any other shard.")
+        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name))).note("This converts the values of all rows.")
     };
     let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
     Error::unsuitable(
@@ -338,6 +438,17 @@ pub(crate) fn unconfirmed_rows_error(table: &TableName) -> Error {
         "rows that the source lacks, and that the job has archived or may not have written",
         "only the job's rows, because the table must be resynchronized",
         "Only merge = true in the table's rule keeps these rows.",
+    )
+}
+
+/// Returns the error for a shard that is about to be copied, although the target already has rows within its boundary.
+pub(crate) fn occupied_slice_error(table: &TableSchema) -> Error {
+    Error::unsuitable(
+        format!("table {} on the target", table.target_name()),
+        format!("rows that match the `where` of {}, which is about to be copied", table.name),
+        "no such rows, because the source may not have them",
+        Action::edit_job("set existing_table = \"sync\"")
+            .note("In each table that is added to the job, this deletes the rows that the source lacks."),
     )
 }
 

@@ -500,7 +500,14 @@ impl Scope {
         }
         possible.extend(staying.iter().map(|(from, _)| DdlStep::Drop { table: from.clone() }));
         let comes = |to: TableName| DdlStep::Replace { table: to, by: None };
-        possible.extend(staying.into_iter().filter_map(|(_, to)| to).map(comes));
+        let mut renamed: Vec<_> = staying.into_iter().filter_map(|(from, to)| Some((from, to?))).collect();
+        possible.extend(renamed.iter().map(|(_, to)| comes(to.clone())));
+        // Dropping a parent does not take the keys of its children along, as renaming it would.
+        let is_parent = |name: &TableName| self.tables().any(|child| child.schema.definition.parents().contains(&name));
+        renamed.retain(|(from, to)| from != to && is_parent(from));
+        if !renamed.is_empty() {
+            possible.push(DdlStep::Repoint { pairs: renamed });
+        }
         possible.extend(
             steps
                 .iter()

@@ -1,0 +1,120 @@
+//! What one shard may do to the rows of another.
+
+use super::evidence::{SHARDS, assert_rows, cluster_with, set_rule};
+use crate::advice::printed_fix::PrintedFix;
+use crate::support::cluster::TestCluster;
+use crate::support::servers::servers;
+
+const MERGED: &str = "table = '/s\\d/'\nto = { table = \"t\" }\nmerge = true";
+const LOW: &str = "table = \"s1\"\nto = { table = \"t\" }\nwhere = \"id < 10\"";
+const HIGH: &str = "[[tables]]\nschema = \"{}\"\ntable = \"s2\"\nto = { table = \"t\" }\nwhere = \"id >= 10\"";
+
+/// Creates the shards `s1` and `s2` with the rows `1a` and `11b`. `parts` follow their `id`.
+fn two_shards(name: &str, parts: &str, rule: &str) -> TestCluster {
+    let setup = [
+        &format!("CREATE TABLE {{}}.s1 (id INT PRIMARY KEY, {parts})"),
+        "CREATE TABLE {}.s2 LIKE {}.s1",
+        "INSERT INTO {}.s1 (id, v) VALUES (1, 'a'); INSERT INTO {}.s2 (id, v) VALUES (11, 'b')",
+    ];
+    cluster_with(name, &setup, rule)
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_shard_notices_that_another_has_created_their_dropped_table_again() {
+    let cluster = two_shards("recreated", "v CHAR(1)", SHARDS);
+    cluster.start_job();
+    assert_rows(&cluster, "1a,11b");
+    cluster.on_target(&["DROP TABLE {}.t"]);
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.s1"), "--yes"]);
+    cluster.await_failure("PEER1315");
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a,11b");
+    assert_eq!(
+        cluster.target_number(&format!("SELECT COUNT(*) FROM {}.lost_rows", cluster.schema.meta)),
+        0
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_source_wins_displaces_no_row_of_another_shard() {
+    for rule in [&format!("{LOW}\n{HIGH}"), MERGED] {
+        let mut cluster = two_shards("displaced", "v CHAR(1) UNIQUE", rule);
+        cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
+        cluster.start_job();
+        cluster.on_source(&["INSERT INTO {}.s1 VALUES (2, 'b')"]);
+        cluster.await_state("paused");
+        cluster.await_rows(servers().target, "1a,11b");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_shard_that_adds_a_column_later_gets_its_own_values() {
+    let cluster = two_shards("adopted", "v CHAR(1)", SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.s1 ADD w VARCHAR(9) NOT NULL DEFAULT ''",
+        "ALTER TABLE {}.s1 MODIFY w TEXT NULL",
+        "ALTER TABLE {}.s2 ADD w TEXT NULL",
+    ]);
+    assert_rows(&cluster, "1a,11b");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.t WHERE w IS NULL"), 11);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_advice_for_a_conversion_rounds_no_value_of_another_shard() {
+    let convert = |scale| format!("ALTER TABLE {{}}.s1 MODIFY d DECIMAL(9, {scale}) DEFAULT 1.25");
+    let cluster = two_shards("canary", "v CHAR(1), d DECIMAL(9, 2) DEFAULT 1.25", SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[&convert(1), "INSERT INTO {}.s2 (id, v) VALUES (12, 'c')"]);
+    PrintedFix::await_for(&cluster, "PEER1315")
+        .follow("on every shard", || cluster.on_source(&[&convert(2)]))
+        .recover(&cluster);
+    assert_rows(&cluster, "1a,11b,12c");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.t WHERE d = 1.25"), 23);
+    cluster.on_target(&["DROP DATABASE {}_before_peer"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_truncate_of_a_shared_table_keeps_the_later_deletes_of_other_shards() {
+    let cluster = two_shards("truncated", "v CHAR(1)", MERGED);
+    cluster.start_job();
+    cluster.on_source(&["TRUNCATE {}.s1", "DELETE FROM {}.s2"]);
+    cluster.run_suggested_commands();
+    assert_rows(&cluster, "1a");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_shard_that_returns_is_not_copied_over_its_old_rows() {
+    let both = format!("{LOW}\n{HIGH}");
+    let mut cluster = two_shards("returns", "v CHAR(1)", &both);
+    cluster.start_job();
+    set_rule(&mut cluster, LOW);
+    cluster.cli(&["submit", "--update", "--wait", &cluster.file()]);
+    cluster.on_source(&["UPDATE {}.s2 SET id = 12"]);
+    set_rule(&mut cluster, &both);
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    assert!(cluster.await_failure("PEER1315").to_string().contains("existing_table"));
+    cluster.job.sink = "existing_table = \"sync\"\n".into();
+    cluster.cli(&["submit", "--update", &cluster.file()]);
+    cluster.job_command("restart");
+    assert_rows(&cluster, "1a,12b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p11_shard_drops_a_nullable_column_that_has_no_default() {
+    let cluster = two_shards("nodefault", "v CHAR(1), n INT", SHARDS);
+    cluster.start_job();
+    cluster.on_source(&[
+        "ALTER TABLE {}.s1 ALTER n DROP DEFAULT",
+        "ALTER TABLE {}.s1 DROP n",
+        "INSERT INTO {}.s1 VALUES (2, 'c')",
+    ]);
+    assert_rows(&cluster, "1a,2c,11b");
+}
