@@ -88,7 +88,9 @@ fn peer1510_unknown_definition_is_skipped_and_copied_again() {
     let fix = PrintedFix::await_for(&cluster, "PEER1510");
     assert!(cluster.read_topic("{}.{}.t").is_empty());
     fix.recover(&cluster);
-    assert_eq!(summarize(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
+    // No later statement changes the table, so the job also publishes the insert that follows the skipped one.
+    let expected = ["t null", r#"c {"id":1,"x":"a"}"#, r#"r {"id":1,"x":"a"}"#];
+    assert_eq!(summarize(&cluster.records("t", 3)), expected);
 }
 
 #[test]
