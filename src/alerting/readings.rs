@@ -5,12 +5,11 @@ use peer_cluster::alert::AlertReading::{self, Level, Present, TimeLeft, Unknown}
 use peer_cluster::alert::{
     AlertPolicy, AlertReadings, AlertRule, AlertSubject, ClusterHealth, Incident, IncidentDismissal, PeerHealth,
 };
-use peer_cluster::cutover::Cutover;
-use peer_cluster::health::JobSummary;
+use peer_cluster::cutover::{Cutover, StandbyReport, old_source_fault};
 use peer_cluster::health::evaluation::{ComparisonState, JobHealth, JobSituation};
+use peer_cluster::health::{JobPhase, JobSummary};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_cluster::membership::member::{Member, name_of};
-use peer_replication::cutover::SourceViolation;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;
 use peer_replication::text::wall_time::parse_rfc3339;
@@ -102,8 +101,8 @@ fn job_readings(
     health: &ClusterHealth,
     now_ms: u64,
 ) -> JobReadings {
-    if SourceViolation::of(job.record).is_some() {
-        return vec![(AlertRule::OldSource, Some(Present(Some(ErrorCode::ClosedSourceWritten))))];
+    if let Some((code, _)) = old_source_fault(job.record) {
+        return vec![(AlertRule::OldSource, Some(Present(Some(code))))];
     }
     if judged.situation == JobSituation::Done || Cutover::is_retired(job.record) {
         return Vec::new();
@@ -112,6 +111,7 @@ fn job_readings(
     readings.push((AlertRule::Binlog, binlog(job, view, health)));
     if judged.situation != JobSituation::Stopped {
         readings.push((AlertRule::Expiry, logins(job, health, now_ms)));
+        readings.push((AlertRule::Standby, standby(job)));
     }
     readings
 }
@@ -142,6 +142,16 @@ pub(crate) fn health_readings(job: &JobSummary<'_>, judged: &JobHealth) -> JobRe
         readings.extend(STALL_RULES.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));
     }
     readings
+}
+
+/// A first copy is no reason for an alert, but a resynchronization is, because the target was ready before.
+fn standby(job: &JobSummary<'_>) -> Option<AlertReading> {
+    let spec = job.spec.as_ref().filter(|spec| spec.keeps_objects())?;
+    let is_unready = match StandbyReport::of_job(job.record, spec) {
+        Some(report) => report.obstacle.is_some() || job.phase == JobPhase::Copying,
+        None => job.phase == JobPhase::Streaming,
+    };
+    is_unready.then_some(Present(Some(ErrorCode::StandbyIncomplete)))
 }
 
 fn binlog(seen: &JobSummary<'_>, view: &ClusterView, health: &ClusterHealth) -> Option<AlertReading> {

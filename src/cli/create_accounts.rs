@@ -20,12 +20,9 @@ use peer_schema::quote;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
-use crate::cli::address::is_peer_configured;
-use crate::cli::client::{Client, PeerFlags};
-use crate::cli::database_url::DatabaseUrl;
-use crate::cli::login;
+use crate::cli::administrator::{self, secret_store};
+use crate::cli::client::PeerFlags;
 use crate::cli::runtime::command_runtime;
-use crate::cli::secret::{self, SecretLocation};
 use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
 use crate::telemetry::terminal;
@@ -41,6 +38,8 @@ struct NewAccount<'a> {
     /// The account's password, if this machine already stores one.
     password: Option<String>,
     exists: bool,
+    /// Whether the secret must also allow `switch`, to read accounts or to create objects.
+    handles_objects: bool,
 }
 
 /// Creates the job's accounts. `sides` is `both`, `source` or `target`. Nothing is changed until every server has been checked.
@@ -52,12 +51,11 @@ pub(super) fn run(
     is_json: bool,
 ) -> Result<(), CommandError> {
     let store = secret_store(peer)?;
-    let JobGrants { source, target } = if options.switch {
-        spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
-        JobGrants::for_switch(spec)
-    } else {
-        JobGrants::new(spec)
-    };
+    if options.objects && !spec.keeps_objects() {
+        let found = "the job keeps no objects";
+        return Err(CommandError::usage("--objects", found, "", "set objects = true under [sink]"));
+    }
+    let JobGrants { source, target } = JobGrants::new(spec);
     let mut optional = Vec::new();
     optional.extend(options.row_events.then_some(GrantRequirement::RowEvents));
     optional.extend(options.objects.then_some(GrantRequirement::Objects));
@@ -76,14 +74,11 @@ pub(super) fn run(
     command_runtime()?.block_on(async {
         let connector = Connector::for_command();
         let mut accounts = Vec::new();
-        for (side, grants, mut statements) in planned {
+        for (side, grants, statements) in planned {
             let account = NewAccount::check(&connector, spec, side, grants, options, &store).await?;
-            // No version comment can name the privileges that only older servers need.
-            let flavor = account.admin.flavor();
-            if options.objects || options.switch && flavor.definer_privileges() == ["SUPER"] {
-                let privilege = flavor.definer_privileges()[0];
-                statements.push(format!("GRANT {privilege} ON *.* TO {}", account.grants.account));
-            }
+            let server = account.admin.flavor().server().into();
+            let applicable = statements.into_iter().filter(|statement| statement.is_for(server));
+            let statements: Vec<String> = applicable.map(|statement| statement.sql).collect();
             accounts.push((account, statements));
         }
         let mut created = Vec::new();
@@ -109,26 +104,6 @@ pub(super) fn run(
         }
         Ok(())
     })
-}
-
-/// Returns the secrets in the folder that `--address` names, or else those that `peer secret` would use. If that finds no peer, as in
-/// another working directory, the running peer is asked for its folder.
-fn secret_store(peer: &PeerFlags) -> Result<SecretStore, CommandError> {
-    let store_in = |data_dir| secret::store(&SecretLocation { config: None, data_dir });
-    // clap also fills `address` from PEER_ADDRESS, which must not override PEER_DATA_DIR here.
-    let is_from_flag = peer.address != std::env::var("PEER_ADDRESS").ok();
-    let folder = peer
-        .address
-        .as_ref()
-        .map(PathBuf::from)
-        .filter(|path| is_from_flag && path.is_dir());
-    match store_in(folder) {
-        Err(error) if !is_peer_configured() => {
-            let data_dir = Client::new(peer)?.local_data_dir().ok_or(error)?;
-            store_in(Some(data_dir))
-        }
-        store => store,
-    }
 }
 
 impl<'a> NewAccount<'a> {
@@ -172,16 +147,7 @@ impl<'a> NewAccount<'a> {
                 "name a new secret in the job, or run the output of `peer grants` for the existing account",
             ));
         }
-        let mut url = DatabaseUrl {
-            user: options.admin_user.clone(),
-            ..DatabaseUrl::from_database(database, &options.trust_server)
-        };
-        url.user = url
-            .user
-            .clone()
-            .or_else(|| login::default_user(&url))
-            .or(Some("root".to_owned()));
-        let (login, mut admin) = login::log_in(connector, &url, side).await.map_err(|mut error| {
+        let (login, mut admin) = administrator::log_in(connector, database, task, &options.admin).await.map_err(|mut error| {
             let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
             error.faults.push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
             error
@@ -248,6 +214,10 @@ impl<'a> NewAccount<'a> {
             certificate: certificate.filter(|_| database.tls != TlsMode::Disabled),
             password,
             exists,
+            handles_objects: match task {
+                Task::Source => spec.keeps_accounts(),
+                Task::Sink => options.objects,
+            },
         })
     }
 
@@ -271,6 +241,11 @@ impl<'a> NewAccount<'a> {
                 NewPassword::Text(password.clone()),
             );
             file = stored.map_err(|error| CommandError::failed(error.fault(format!("secret `{}`", self.secret))))?;
+        }
+        if self.handles_objects {
+            let allowed = store.allow(self.secret, &[SecretUse::Switch], &[]);
+            let policy = allowed.map_err(|error| CommandError::failed(error.fault(format!("secret `{}`", self.secret))))?;
+            terminal::eprint_line(&format!("The secret `{}` now allows {policy}.", self.secret));
         }
         if !self.exists {
             self.admin

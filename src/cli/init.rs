@@ -42,6 +42,7 @@ impl Init {
         let (source, target) = DatabaseUrl::pair(&self.source, &self.target)?;
         let mut job = NewJob::new(&source, &target);
         job.name = self.name.clone().unwrap_or(job.name);
+        job.keeps_objects = target.kind == UrlKind::Mysql && job.renamed_schema().is_none();
         let text = job.text_for_cluster()?;
         let path = self.out.clone().unwrap_or_else(|| format!("{}.toml", job.name).into());
         if path.as_os_str() == "-" {
@@ -101,6 +102,7 @@ pub(super) struct NewJob<'a> {
     pub target: &'a DatabaseUrl,
     pub start: StartPoint,
     pub ignores_binlog: bool,
+    pub keeps_objects: bool,
     pub existing_table: Option<&'a str>,
     pub format: Option<&'a str>,
     pub tables: TableChoice,
@@ -122,6 +124,7 @@ impl<'a> NewJob<'a> {
             target,
             start: StartPoint::Snapshot,
             ignores_binlog: false,
+            keeps_objects: false,
             existing_table: None,
             format: None,
             tables: TableChoice {
@@ -248,6 +251,16 @@ impl<'a> NewJob<'a> {
                 line(key("drop_triggers", json!(true)), "triggers are dropped with their tables");
             }
             line(key("on_conflict", json!("pause")), "or \"source-wins\", \"target-wins\"");
+            if self.keeps_objects {
+                line(
+                    key("objects", json!(true)),
+                    "views, routines, triggers and events; only for whole schemas",
+                );
+                line(
+                    "#accounts = true".into(),
+                    "also the applications' accounts, with their password hashes",
+                );
+            }
         } else {
             let format = self.format.unwrap_or(if self.target.kind == UrlKind::Stdout {
                 "maxwell-json"

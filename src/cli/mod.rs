@@ -1,6 +1,7 @@
 //! The command line: its syntax and its output.
 
 mod address;
+mod administrator;
 pub mod args;
 mod client;
 mod completions;
@@ -19,7 +20,10 @@ mod mirror;
 mod option_files;
 mod output;
 mod poll;
+mod prepare_switch;
 mod progress;
+mod promote;
+mod rejoin;
 mod resync;
 pub mod run;
 mod runtime;

@@ -14,7 +14,10 @@ use crate::cli::client::Client;
 use crate::cli::input::read_file;
 use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::secret;
-use crate::cli::{completions, create_accounts, elect, resync, snapshot, watch, watch_job, watch_switch, watch_verification};
+use crate::cli::{
+    completions, create_accounts, elect, prepare_switch, promote, rejoin, resync, snapshot, watch, watch_job, watch_switch,
+    watch_verification,
+};
 use crate::commands::access::token::TokensView;
 use crate::commands::arguments::read_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -23,6 +26,7 @@ use crate::commands::inspect::show::Show;
 use crate::commands::inspect::version::VersionView;
 use crate::commands::job::grants::PrintGrants;
 use crate::commands::job::job_or_text::JobOrText;
+use crate::commands::job::switch::Switch;
 use crate::commands::syntax::{CommandSyntax, StatusArgs};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{Command, CommandResponse, ResponseText, help};
@@ -99,6 +103,18 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
                 JobOrText::Text(mut file) => read_file(&mut file).map(|()| file.text)?,
             };
             create_accounts::run(&read_job(&text)?.single("`grants`")?, sides, grants, &cli.peer, cli.json)?;
+        }
+        Command::Promote(promotion) => promote::run(promotion, &cli.peer, cli.json)?,
+        Command::Rejoin(request) => return rejoin::run(request, &cli.peer, cli.json),
+        Command::Switch(
+            switch @ Switch {
+                prepare: Some(sides), ..
+            },
+        ) => {
+            if let Some(view) = prepare_switch::run(switch, sides, &cli.peer, cli.json)? {
+                print_view(&view, cli.json);
+                return Ok(exit_code(&view));
+            }
         }
         Command::Resync(request) if request.dry_run => {
             return resync::preview(&Client::new(&cli.peer)?, request, cli.json).map(|view| exit_code(&view));

@@ -20,6 +20,17 @@ use crate::commands::error::CommandError;
 use crate::config::job::parse_converted_job;
 use crate::dtle;
 
+/// The options of a command that logs in to a job's database as an administrator. Only the command line uses them.
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+pub struct AdminLogin {
+    /// The administrator who runs the statements [default: from ~/.my.cnf, or root]
+    #[arg(long, value_name = "USER")]
+    pub admin_user: Option<String>,
+    /// Send the administrator's stored password to this server, although it is not a known one; may be repeated
+    #[arg(long, value_name = "HOST:PORT")]
+    pub trust_server: Vec<String>,
+}
+
 /// Maximum size of a job's text. A guess: 256 KiB fits about 5,000 tables, and the job table keeps the text in memory.
 pub const JOB_TEXT_BYTES_MAX: usize = 256 * 1024;
 

@@ -17,7 +17,8 @@ const NAME_WIDTH: usize = 11;
 const SECTIONS: &[(&str, &str)] = &[
     ("Common commands", "copy submit status jobs members pause resume verify"),
     ("Prepare a job", "init convert grants check plan"),
-    ("Change a job", "set revert restart move switch stop purge"),
+    ("Change a job", "set revert restart move stop purge"),
+    ("Change the primary", "switch promote rejoin"),
     ("Inspect and repair a job", "show history wait conflicts resolve skip resync"),
     ("Run a cluster", "keygen start join node cluster alerts group secret token"),
     ("Other commands", "explain shell completions version hello auth help quit"),

@@ -4,10 +4,12 @@
 
 use std::sync::Arc;
 
-use peer_cluster::cutover::{Cutover, CutoverPhase, switch_refused};
+use peer_cluster::cutover::{Cutover, CutoverPhase, promotion_refused, switch_refused};
 use peer_cluster::health::Desired;
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::require_link;
+use peer_replication::cutover::failback::failback_name;
+use peer_replication::diagnostic::Action;
 use peer_replication::ids::JobName;
 use peer_replication::job::Task;
 use serde::{Deserialize, Serialize};
@@ -56,11 +58,25 @@ pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
     )))
 }
 
-/// Refuses to resume a job after its cut-over.
+/// Refuses to resume a job after its cut-over, or a failback job before `peer rejoin` has saved what it would overwrite.
 ///
 /// # Errors
-/// The cut-over is committed.
+/// The cut-over is committed, or the rejoin is unfinished.
 pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
+    if Cutover::promotion(record).is_some() {
+        let fix = Action::job_command("rejoin", &[]).note("This lets the old source follow the new primary.");
+        let found = "the job's target was promoted, so the job never runs again";
+        return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
+    }
+    if Cutover::awaits_rejoin(record) {
+        let found = "what only the old source has is not saved yet, and the failback job would overwrite it";
+        let promoted = failback_name(&record.name);
+        return Err(CommandError::exists(promotion_refused(
+            &promoted,
+            found,
+            Action::job_command("rejoin", &[]),
+        )));
+    }
     if Cutover::current(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed) {
         return Ok(());
     }

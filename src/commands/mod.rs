@@ -435,6 +435,8 @@ commands! {
     Resync(job::resync::Resync),
     Move(job::move_task::MoveTask),
     Switch(job::switch::Switch),
+    Promote(job::promote::Promote),
+    Rejoin(job::rejoin::Rejoin),
     Group(job::group::GroupCommand),
     Purge(job::purge::Purge),
     Jobs(inspect::jobs::Jobs),

@@ -73,6 +73,7 @@ pub(super) fn watch_jobs(loops: &LoopGroup, peer: &PeerHandle) {
     });
     loops.run("continuous-verification", peer, continuous::run);
     loops.run("cutover", peer, cutover::run);
+    loops.run("standby", peer, cutover::standby::run);
     loops.run("binlog-watch", peer, binlog_watch::run);
 }
 

@@ -28,6 +28,7 @@ const REQUESTS: &str = r#"
     200 POST /v1/check?all=true FILE
     200 POST /v1/jobs/{job}/check
     200 POST /v1/jobs/{job}/plan
+    200 POST /v1/jobs/{job}/promotion {"check": true}
     200 POST /v1/jobs FILE
     200 POST /v1/jobs/{job}/pause
     200 POST /v1/jobs/{job}/set link.rate=10 MB/s

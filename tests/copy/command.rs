@@ -264,7 +264,7 @@ fn copy_needs_consent_for_a_definer_that_is_stronger_on_the_target() {
         )
     };
     let output = copy(&[]);
-    assert_eq!(created(), "best,harmless,nightly,place,totals", "{output:?}");
+    assert_eq!(created(), "audited,best,harmless,nightly,place,totals", "{output:?}");
     assert_output(output, 1, &["SELECT ON `mysql`.*", "--allow-stronger-definers"]);
 
     assert_output(copy(&["--allow-stronger-definers"]), 0, &["SELECT ON `hr`.*"]);
@@ -593,9 +593,18 @@ fn whole_server_is_copied_with_its_accounts() {
         "--include",
         "account:reader@*",
     ];
+    assert_failure(
+        user.copy_server(&[&flags[..], &["--dry-run"]].concat()),
+        &["administrator", "SET_ANY_DEFINER"],
+    );
+    let flags = [&flags[..], &["--allow-stronger-definers"]].concat();
     let (code, plan) = user.copy_server(&[&flags[..], &["--dry-run"]].concat());
     assert!(plan.contains("AS <hash>") && !plan.contains("0x"), "{plan}");
-    assert_output((code, plan), 0, &["GRANT PROCESS ON *.* TO `app`@`%`", "table 3 0 0"]);
+    assert_output(
+        (code, plan),
+        0,
+        &["PROCESS, SET_ANY_DEFINER ON *.* TO `app`@`%`", "table 3 0 0"],
+    );
     assert_eq!(user.on_target(schemas), "0");
 
     user.cluster
@@ -754,4 +763,41 @@ fn wide_tables_and_invalid_strings_are_copied_to_a_target_with_small_packets() {
     }
     assert_output(user.copy(&["--allow-stronger-definers"]), 0, &["46 rows compared"]);
     assert_eq!(user.on_target("SELECT HEX(v) FROM {}.t39"), "EDA0BDEDB880");
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn programs_keep_their_context_and_one_failure_holds_back_no_other() {
+    let [source, target] = ["old", "new"].map(|name| servers::start_series("mariadb-11", name, &[]));
+    let user = CopyUser::between("context", source, target);
+    user.cluster.on_source(&[
+        "USE {}",
+        "ALTER DATABASE {} COLLATE utf8mb4_bin",
+        "CREATE FUNCTION same(a CHAR(1), b CHAR(1)) RETURNS BOOL DETERMINISTIC RETURN a = b",
+        "ALTER DATABASE {} COLLATE utf8mb4_general_ci",
+        "SET sql_mode = ORACLE",
+        "CREATE TRIGGER named BEFORE INSERT ON customers FOR EACH ROW BEGIN :NEW.name := 'a' || NULL; END",
+    ]);
+    assert_output(user.copy(&[]), 0, &["trigger 2 0 0"]);
+    user.cluster.run(&target, &["INSERT INTO {}.customers VALUES (3, '')"]);
+    assert_eq!(
+        user.on_target("SELECT CONCAT({}.same('a', 'A'), name) FROM {}.customers WHERE id = 3"),
+        "0a"
+    );
+    let collation = "SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{}'";
+    assert_eq!(user.on_target(collation), "utf8mb4_general_ci");
+
+    let mysql = servers::start_series("8.4", "other", &[]);
+    let account = format!("CREATE USER me IDENTIFIED BY '{PASSWORD}'");
+    user.cluster
+        .run(&mysql, &[&account, "GRANT ALL ON *.* TO me WITH GRANT OPTION"]);
+    user.cluster.on_source(&[
+        "CREATE USER 'mysql.forum'",
+        "GRANT REPLICATION CLIENT ON *.* TO 'mysql.forum'",
+    ]);
+    let flags = ["--users", "--include=account:mysql.*"];
+    let output = output_text(&user.command(&user.url(mysql), &flags).output().unwrap());
+    assert_output(output, 1, &["sql_mode = ORACLE", "trigger 1 0 1", "account 1"]);
+    let granted = "SELECT Repl_client_priv FROM mysql.user WHERE user = 'mysql.forum'";
+    assert_eq!(user.cluster.text(&mysql, granted), "Y");
 }

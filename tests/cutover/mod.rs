@@ -3,5 +3,8 @@
 mod failover;
 mod groups;
 mod moves;
+mod objects;
 mod process_list;
+mod promotion;
+mod standby;
 mod switch;

@@ -36,15 +36,22 @@ fn prepare_switch_with(sites: &TestCluster, file: String, for_objects: bool) {
     let grant = |args: &[&str]| {
         let printed = sites.cli(args);
         for (site, side) in ["source", "target"].into_iter().enumerate() {
+            let dialect = sites.runtime.block_on(sites.servers[site].dialect());
+            let class = match &sites.servers[site].series()[..3] {
+                "5.7" => "mysql-5.7",
+                "8.0" => "mysql-8.0",
+                _ => "mysql-8.2",
+            };
             let statements = printed[side]["statements"].as_array().unwrap().iter().filter(|statement| {
                 statement["need"] != "check_only"
+                    && statement["servers"]
+                        .as_array()
+                        .is_none_or(|servers| servers.contains(&class.into()))
                     && (for_objects || !statement["reason"].to_string().contains("only for --objects"))
             });
             for sql in statements.map(|statement| statement["sql"].as_str().unwrap()) {
                 assert!(!sql.contains("GRANT ALL"), "{sql}");
-                let is_8_0 = sites.servers[site].series().starts_with("8.0");
-                let dialect = sites.runtime.block_on(sites.servers[site].dialect());
-                if accounts::applies_to(sql, dialect) && (is_8_0 || !sql.contains("SET_USER_ID")) {
+                if accounts::applies_to(sql, dialect) {
                     sites.on_site(
                         site,
                         &[&sql.replace("<password>", &format!("'{}'", accounts::PASSWORD.replace('\'', "''")))],
@@ -56,7 +63,7 @@ fn prepare_switch_with(sites: &TestCluster, file: String, for_objects: bool) {
     grant(&["grants", &file]);
     sites.on_site(1, &["SET GLOBAL read_only = ON"]);
     sites.start_job_from(&file);
-    sites.assert_refused(&["switch", "0-1", "--check"], "peer grants 0-1 --switch");
+    sites.assert_refused(&["switch", "0-1", "--check"], "peer switch 0-1 --prepare");
     grant(&["grants", "0-1", "--switch"]);
 }
 
@@ -261,7 +268,10 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
             ],
         );
         let refusal = sites.refusal(&["switch", "0-1", "--check", "--objects"]);
-        assert!(refusal.contains("mysql_native_password, used by account legacy"), "{refusal}");
+        assert!(
+            refusal.contains("account legacy@%: the target lacks its authentication plugin mysql_native_password"),
+            "{refusal}"
+        );
         sites.on_site(0, &["DROP USER legacy"]);
     }
     if !is_before_9(1) {
@@ -348,13 +358,9 @@ fn switch_of_a_whole_server_leaves_nothing_out_silently() {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &rules).unwrap();
     run(&["grants", "all.toml", "--apply"]);
     run(&["submit", "all.toml", "--wait"]);
-    run(&["grants", "all", "--switch", "--objects", "--apply"]);
-    run(&["secret", "allow", "all-source", "--use", "write,switch"]);
-    run(&["secret", "allow", "all-target", "--use", "read,switch"]);
-    cluster.run(&target, &["SET GLOBAL read_only = ON"]);
-    let plan = run(&["switch", "all", "--objects", "--check"]);
+    let plan = run(&["switch", "all", "--objects", "--prepare"]);
     assert!(plan.contains("account monitor@%"), "{plan}");
-    run(&["switch", "all", "--objects"]);
+    assert!(run(&["switch", "all", "--objects"]).contains("REVOKE ALL PRIVILEGES"));
     assert_eq!(
         cluster.text(&target, "SELECT CAST(COUNT(*) AS CHAR) FROM reports.everything"),
         "0"
@@ -422,7 +428,7 @@ fn switch_refuses_existing_objects_that_differ_unless_they_are_excluded() {
     sites.on_site(0, &["SET DEFAULT ROLE ALL TO clerk"]);
     sites.assert_refused(&excluding, "default roles");
     sites.on_site(1, &["SET DEFAULT ROLE ALL TO clerk"]);
-    for (mode, definer, refusal) in [("''", "clerk", ".same"), ("'ANSI'", "nobody", "account nobody@%")] {
+    for (mode, definer, refusal) in [("''", "clerk", ".same"), ("'ANSI'", "nobody", ".same")] {
         let create = format!("CREATE DEFINER = {definer} PROCEDURE {{}}.same() DO 1");
         sites.on_site(1, &["DROP PROCEDURE {}.same", &format!("SET sql_mode = {mode}"), &create]);
         sites.assert_refused(&excluding, refusal);
@@ -445,7 +451,7 @@ fn switch_is_aborted_if_a_program_changes_after_its_check() {
     prepare_switch(&sites, true);
     sites.assert_refused(
         &["switch", "0-1", "--objects", "--exclude", "account:author@%"],
-        "is the definer of",
+        "its definer author@% does not exist",
     );
     let signal = guard::folder().join("hook");
     let hook = format!("touch {0}; while [ -e {0} ]; do sleep 0.05; done", signal.display());
@@ -839,4 +845,27 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
             .collect::<Vec<_>>(),
         Vec::<&u64>::new()
     );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn switch_does_not_advise_read_only_while_it_would_stop_another_job() {
+    let _restore = RestoreWritable;
+    let sites = TestCluster::builder("neighbor").site_tables().one_peer().build();
+    prepare_switch(&sites, false);
+    sites.on_site(1, &["SET GLOBAL read_only = OFF"]);
+    sites.on_site(0, &["CREATE DATABASE {}_next"]);
+    let file = sites.site_job_file_with((0, ""), (1, ""), "");
+    let text = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("name = \"0-1\"", "name = \"next\"");
+    let rule = sites.expand("\nschema = \"{}");
+    std::fs::write(&file, text.replace(&format!("{rule}\""), &format!("{rule}_next\""))).unwrap();
+    sites.start_job_from(&file);
+    let checked = sites.refusal(&["switch", "0-1", "--check"]);
+    assert!(
+        checked.contains("read_only would stop these jobs: next") && !checked.contains("target_settings"),
+        "{checked}"
+    );
+    sites.on_site(0, &["DROP DATABASE {}_next"]);
 }

@@ -2,9 +2,9 @@
 # by any command that fails; `check_all` judges it afterwards.
 
 CASES_SHORT=(checkers kill-sink kill-source freeze-sink cut-from-target flapping restart-all target-killed two-sides seeds nat
-    partition-without-source)
+    partition-without-source site-cut-off)
 CASES_FULL=("${CASES_SHORT[@]}" kill-both partition-with-target partition-with-source one-way frozen-but-one rolling thousand-jobs no-fence calm
-    tcp proxy)
+    tcp proxy site-killed)
 
 # begin PEER…: a cluster of these and two jobs on the same servers, of which the first streams.
 begin() {

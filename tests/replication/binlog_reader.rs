@@ -108,7 +108,7 @@ async fn transaction(reader: &mut BinlogReader, seen: &mut TransactionSet) -> Re
             | ReaderEvent::Acknowledged(_)
             | ReaderEvent::RowsAt(..)
             | ReaderEvent::Xid(_)
-            | ReaderEvent::Statement
+            | ReaderEvent::Statement { .. }
             | ReaderEvent::Held { .. }
             | ReaderEvent::Release { .. }
             | ReaderEvent::Prepared { .. }
@@ -552,7 +552,7 @@ async fn reader_reports_every_gtid_and_resumes_midway() {
             | ReaderEvent::Acknowledged(_)
             | ReaderEvent::RowsAt(..)
             | ReaderEvent::Xid(_)
-            | ReaderEvent::Statement
+            | ReaderEvent::Statement { .. }
             | ReaderEvent::Changes { .. }
             | ReaderEvent::Commit { .. }
             | ReaderEvent::Held { .. }

@@ -49,7 +49,7 @@ pub struct TestCluster {
     /// The source, the target and any further server. The methods in `sites` refer to them by index.
     pub servers: Vec<Server>,
     /// The relay in front of each site's peer, if the link between the sites can be cut.
-    pub(super) links: Vec<Relay>,
+    pub links: Vec<Relay>,
     pub(super) broker: Option<Broker>,
     pub(super) tables: Vec<String>,
 }

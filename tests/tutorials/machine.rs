@@ -99,10 +99,19 @@ impl Machine {
 
     /// Waits until gossip has brought news of another peer, which takes less time than a reader needs to type the next command.
     pub fn await_member(&self, name: &str) {
-        until(&format!("{name} is alive"), LIMIT, || {
-            let output = self.shell(&format!("peer members | grep '^{name} .* alive'")).output();
-            output.unwrap().status.success().then_some(())
+        self.await_success(&format!("peer members | grep '^{name} .* alive'"));
+    }
+
+    /// Repeats a command that is not on the page until it succeeds.
+    pub fn await_success(&self, line: &str) {
+        until(&format!("`{line}` succeeds"), LIMIT, || {
+            self.shell(line).output().unwrap().status.success().then_some(())
         });
+    }
+
+    pub fn kill_peer(&mut self) {
+        self.peer = None;
+        fs::remove_file(self.home.join("data/run.json")).unwrap();
     }
 
     fn output(&self, step: &Step) -> String {

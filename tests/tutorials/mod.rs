@@ -5,6 +5,7 @@
 
 mod databases;
 mod first_day;
+mod lost_site;
 mod machine;
 mod page;
 mod readme;

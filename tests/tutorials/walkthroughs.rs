@@ -1,11 +1,8 @@
 //! docs/guides/tutorials.md. Each test's part ends where the next one begins, so a new section always belongs to a test.
 
-use std::process::Command;
-
 use super::databases::{assert_equal, assert_replicates, await_count, create_shop, execute, start_pair};
 use super::machine::Machine;
 use super::page::Page;
-use crate::support::guard;
 use crate::support::servers::{self, Server};
 
 const PATH: &str = "docs/guides/tutorials.md";
@@ -95,24 +92,31 @@ fn mysql_5_7_is_switched_to_8_4_and_back() {
     let old = servers::start_series("5.7-nogtid", "old", &[]);
     let new = servers::start_series("8.4-nogtid", "new", &[]);
     create_shop(old);
-    execute(old, &["CREATE VIEW shop.items AS SELECT item FROM shop.orders"]);
-    let mut machine = machine_with_peer(&[("old", old), ("new", new)]);
-    let client = Command::new(guard::script("mysql"))
-        .args(["--server", "8.4", "program", "mysql"])
-        .output();
-    let client = String::from_utf8(client.unwrap().stdout).unwrap();
-    machine.add_to_profile(&format!("mysql() {{ {} -u root \"$@\"; }}", client.trim()));
-
+    execute(
+        old,
+        &[
+            "CREATE USER app IDENTIFIED WITH sha256_password BY 'secret'",
+            "GRANT ALL ON shop.* TO app",
+            "CREATE VIEW shop.items AS SELECT item FROM shop.orders",
+            "CREATE FUNCTION shop.one() RETURNS INT DETERMINISTIC RETURN 1",
+            "CREATE PROCEDURE shop.clear() DELETE FROM orders",
+            "CREATE DEFINER = app TRIGGER shop.trimmed BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.item = TRIM(NEW.item)",
+            "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
+        ],
+    );
+    let machine = machine_with_peer(&[("old", old), ("new", new)]);
     for prefix in ["peer init", "peer grants", "peer submit"] {
         machine.run(&page.step(prefix));
     }
     assert_replicates(old, new);
-    for prefix in ["peer grants", "peer secret", "peer secret", "mysql", "peer switch"] {
+    for prefix in ["peer switch shop --objects --prepare", "peer switch shop"] {
         machine.run(&page.step(prefix));
     }
     assert_replicates(new, old);
     await_count(new, "shop.items", 1002);
-    machine.run(&page.step("peer switch"));
+    for step in page.into_steps() {
+        machine.run(&step);
+    }
     assert_replicates(old, new);
 }
 

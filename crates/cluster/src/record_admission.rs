@@ -14,6 +14,7 @@ use crate::alert::delivery::DeliveryReceipt;
 use crate::alert::incident::{Incident, IncidentDismissal};
 use crate::alert::open_findings::OpenFindings;
 use crate::alert::settings::AlertSettings;
+use crate::cutover::standby::{OldSource, StandbyReport};
 use crate::cutover::state::{Cutover, CutoverAbort, CutoverApproval};
 use crate::job_table::database_group::DatabaseGroup;
 use crate::job_table::record::{Dot, JobRecord};
@@ -80,6 +81,8 @@ pub fn validate(record: &JobRecord, now_us: u64) -> Result<(), String> {
         is_valid::<CutoverAbort>,
         is_valid::<CutoverApproval>,
         is_valid::<SourceViolation>,
+        is_valid::<StandbyReport>,
+        is_valid::<OldSource>,
     ];
     if registers.iter().all(|is_valid| is_valid(record, limit)) {
         Ok(())

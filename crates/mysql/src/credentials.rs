@@ -33,6 +33,19 @@ pub fn permit(connector: &Connector, spec: &JobSpec, task: Task) -> Result<(), E
     Ok(())
 }
 
+/// Fails if the secret for the job's source limits what may be sent, because the text of a program may reveal anything.
+pub fn permit_objects(connector: &Connector, spec: &JobSpec) -> Result<(), Error> {
+    if secret_limits(connector, spec)?.is_none() {
+        return Ok(());
+    }
+    Err(Error::unsuitable(
+        "the views and stored programs of the source",
+        "a secret that limits the tables, columns or rows that may be sent",
+        "a secret without such limits",
+        "remove `objects = true` from the job, and switch without --objects",
+    ))
+}
+
 /// Returns the limits of the secret for the job's source; `None` if it has none, or if the password is in the job definition.
 pub(crate) fn secret_limits(connector: &Connector, spec: &JobSpec) -> Result<Option<SecretLimits>, Error> {
     let source = connector.database(spec.database(Task::Source));

@@ -1,37 +1,27 @@
 //! Determines an account's privileges from `SHOW GRANTS`.
 //!
-//! Used by preflight. It reads global, schema (including patterns) and table grants, including those of active roles, and
-//! subtracts partial revokes. Grants on columns and routines count only in `of_definer`.
+//! It reads global, schema (including patterns) and table grants, including those of active roles, and subtracts partial revokes.
+//! Grants on columns and routines do not count.
 
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::check::schema_pattern;
-use peer_replication::cutover::{AccountPrivileges, GLOBAL};
 use peer_replication::diagnostic::Action;
-use peer_schema::quote;
+use peer_replication::objects::{
+    ALL_PRIVILEGES, GrantLine, GrantObject, ObjectNeed, Privilege, PrivilegeLevel, matches_schema, schema_pattern,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::sql::token::{Escapes, spanned, tokens};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::session::Session;
 
-/// One line of SHOW GRANTS about an object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Line {
-    is_revoked: bool,
-    /// In upper case.
-    privileges: Vec<String>,
-    /// The object as the server prints it: `` *.* ``, `` `s`.* ``, `` `s`.`t` ``.
-    object: String,
-}
-
 /// The grants of the session's account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
     account: String,
-    lines: Vec<Line>,
+    granted: Vec<Privilege>,
+    revoked: Vec<Privilege>,
     flavor: Flavor,
 }
 
@@ -66,15 +56,18 @@ impl Grants {
             Some((user, host)) => format!("{}@{}", quoted(user), quoted(host)),
             None => quoted(account),
         };
-        Self {
+        let mut grants = Self {
             account,
-            lines: lines.into_iter().filter_map(parse).collect(),
-            flavor: Flavor::default(),
+            ..Self::default()
+        };
+        for (line, _) in lines.into_iter().filter_map(GrantLine::parse) {
+            match line {
+                GrantLine::Grant(privileges) => grants.granted.extend(privileges),
+                GrantLine::Revoke(privileges) => grants.revoked.extend(privileges),
+                GrantLine::Roles { .. } | GrantLine::DefaultRole(_) => {}
+            }
         }
-    }
-
-    pub(crate) fn flavor(&self) -> Flavor {
-        self.flavor
+        grants
     }
 
     /// The account as GRANT names it, `'user'@'host'`.
@@ -85,7 +78,7 @@ impl Grants {
     /// Whether a privilege, named as in MySQL 8.0, is granted globally or not needed on this server.
     pub fn has_global(&self, privilege: &str) -> bool {
         let own_name = self.flavor.privilege(privilege);
-        own_name.is_none_or(|privilege| self.grants(privilege, |object| object == "*.*"))
+        own_name.is_none_or(|privilege| names(&self.granted, privilege, &GrantObject::Global))
     }
 
     /// Returns this server's name for a MySQL 8.0 privilege.
@@ -100,51 +93,82 @@ impl Grants {
 
     /// Whether the privilege is granted on the whole schema.
     pub fn has(&self, privilege: &str, schema: &str) -> bool {
-        let revoked = format!("{}.*", quote::identifier(schema));
-        let is_revoked = self
-            .lines
-            .iter()
-            .any(|line| line.is_revoked && line.object == revoked && line.names(privilege));
+        let is_revoked = names(&self.revoked, privilege, &GrantObject::Schema(schema.to_owned()));
         if self.has_global(privilege) && !is_revoked {
             return true;
         }
         self.schema_entry(schema)
-            .is_some_and(|entry| self.grants(privilege, |object| object == entry))
+            .is_some_and(|entry| names(&self.granted, privilege, &entry))
     }
 
     /// Returns the `ON` target that a `GRANT` for this whole schema must use, so that the new privilege is added to the account's
     /// existing grant entry.
     pub(crate) fn scope(&self, schema: &str) -> String {
-        let exact = || format!("{}.*", quote::identifier(&schema_pattern(schema)));
-        self.schema_entry(schema).map_or_else(exact, str::to_owned)
+        let exact = || GrantObject::Schema(schema_pattern(schema));
+        self.schema_entry(schema).unwrap_or_else(exact).to_string()
     }
 
     /// Returns the schema-level grant that applies to this schema. If several patterns match, the server uses only the most
     /// specific one and ignores the privileges of the others.
-    fn schema_entry(&self, schema: &str) -> Option<&str> {
-        let granted = self.lines.iter().filter(|line| !line.is_revoked);
-        let entries = granted
-            .map(|line| line.object.as_str())
-            .filter(|object| is_schema(object, schema));
-        entries.max_by_key(|entry| specificity(entry))
+    fn schema_entry(&self, schema: &str) -> Option<GrantObject> {
+        let patterns = self.granted.iter().filter_map(|privilege| match &privilege.object {
+            GrantObject::Schema(pattern) if matches_schema(pattern, schema) => Some(pattern),
+            _ => None,
+        });
+        let pattern = patterns.max_by_key(|pattern| specificity(pattern));
+        pattern.cloned().map(GrantObject::Schema)
     }
 
     pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
-        let name = quote::table(table);
-        self.has(privilege, &table.schema) || self.grants(privilege, |object| object == name)
+        let object = GrantObject::Table(table.schema.clone(), table.table.clone());
+        self.has(privilege, &table.schema) || names(&self.granted, privilege, &object)
     }
 
     /// Whether the account has any table-level grant in this schema.
     pub(crate) fn has_any_on_tables(&self, schema: &str) -> bool {
-        let of_schema = format!("{}.`", quote::identifier(schema));
-        self.lines
-            .iter()
-            .any(|line| !line.is_revoked && line.object.starts_with(&of_schema))
+        let is_on_table = |privilege: &Privilege| matches!(&privilege.object, GrantObject::Table(own, _) if own == schema);
+        self.granted.iter().any(is_on_table)
+    }
+
+    /// Returns the privileges that the account lacks for these needs in a schema, each with what it must be granted on.
+    pub(crate) fn missing_for(&self, needs: impl IntoIterator<Item = ObjectNeed>, schema: &str) -> Vec<(&'static str, String)> {
+        let mut missing = Vec::new();
+        for need in needs {
+            let (privileges, level) = need.privileges(self.flavor.server().into());
+            for privilege in privileges {
+                let (is_held, scope) = match level {
+                    PrivilegeLevel::Schema => (self.has(privilege, schema), self.scope(schema)),
+                    PrivilegeLevel::Global => (self.has_global(privilege), "*.*".to_owned()),
+                    PrivilegeLevel::GrantTables => (self.has(privilege, "mysql"), self.scope("mysql")),
+                    PrivilegeLevel::RoutineTable => (
+                        self.has_on_table(privilege, &TableName::new("mysql", "proc")),
+                        "`mysql`.`proc`".to_owned(),
+                    ),
+                };
+                if !(is_held || need == ObjectNeed::ReadRoutines && self.has_global("SELECT")) {
+                    missing.push((privilege, scope));
+                }
+            }
+        }
+        missing
+    }
+
+    /// Like `missing_for`, as a list for a message; `None` if nothing is missing.
+    pub(crate) fn lacking(&self, needs: impl IntoIterator<Item = ObjectNeed>, schema: &str) -> Option<String> {
+        let missing = self.missing_for(needs, schema).into_iter().unique();
+        let list = missing.map(|(privilege, scope)| format!("{privilege} ON {scope}")).join(", ");
+        (!list.is_empty()).then_some(list)
+    }
+
+    /// Whether the account can name another ordinary account as a definer.
+    pub(crate) fn may_name_definers(&self) -> bool {
+        let (privileges, _) = ObjectNeed::NameDefiners.privileges(self.flavor.server().into());
+        self.has_or_super(privileges[0])
     }
 
     /// Whether the privilege is granted on a scope in GRANT syntax: `*.*` or `` `pattern`.* ``.
     pub(crate) fn has_scope(&self, privilege: &str, scope: &str) -> bool {
-        let pattern = schema_pattern_of(scope);
+        let pattern = scope.strip_prefix('`').and_then(|rest| rest.strip_suffix("`.*"));
         // Build a sample schema name from the pattern. Only a grant pattern that is at least as broad can match this name.
         let sample = pattern.map(|pattern| pattern.replace("``", "`").replace('%', "\u{1}").replace('\\', ""));
         sample.map_or_else(|| self.has_global(privilege), |schema| self.has(privilege, &schema))
@@ -162,73 +186,11 @@ impl Grants {
         };
         (!schemas.is_empty()).then(|| schemas.iter().map(grant).map(Action::sql).collect())
     }
-
-    fn grants(&self, privilege: &str, is_on: impl Fn(&str) -> bool) -> bool {
-        self.lines
-            .iter()
-            .any(|line| !line.is_revoked && line.names(privilege) && is_on(&line.object))
-    }
 }
 
-/// Reads the privileges with which the stored programs of `definer`, given as `user@host`, can run. An account that does not exist
-/// has none. The session's account needs `SELECT` on the `mysql` schema.
-pub(crate) async fn of_definer(session: &mut Session, definer: &str) -> Result<AccountPrivileges, Error> {
-    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, ""));
-    let user = quote::text(user);
-    let host = format!("LOWER({})", quote::text(host));
-    let flavor = session.flavor();
-    // Every account has the privileges of MariaDB's role PUBLIC. It also has the schema and object privileges of its own and the
-    // anonymous user name at any host pattern that matches.
-    let is_holder = format!("(user, LOWER(host)) IN (({user}, {host}), ('PUBLIC', ''))");
-    // A host is a pattern, a network such as 10.0.0.0/255.0.0.0 or 10.0.0.0/8, or empty for any host.
-    let suffix = "SUBSTRING_INDEX(host, '/', -1)";
-    let mask = format!("IF({suffix} LIKE '%.%', INET_ATON({suffix}), ~0 << (32 - {suffix}))");
-    let is_in_network =
-        format!("host LIKE '%/%' AND (INET_ATON({host}) ^ INET_ATON(SUBSTRING_INDEX(host, '/', 1))) & {mask} = 0");
-    let matches_host = format!("({host} LIKE LOWER(host) OR host = '' OR {is_in_network})");
-    let sql = format!(
-        "SELECT DISTINCT role_user, role_host, {is_holder} FROM ({}) held \
-         WHERE {is_holder} OR user IN ({user}, '') AND {matches_host} AND (user, host) = (role_user, role_host)",
-        flavor.held_roles()
-    );
-    of_accounts(session, &sql).await
-}
-
-/// Reads the privileges of the accounts that `sql` selects as user, host, and whether their global privileges count.
-pub(crate) async fn of_accounts(session: &mut Session, sql: &str) -> Result<AccountPrivileges, Error> {
-    session.execute("SET SESSION sql_mode = ''").await?;
-    let mut privileges = AccountPrivileges::default();
-    for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
-        let sql = format!("SHOW GRANTS FOR {}", session.flavor().grantee(&user, &host));
-        let lines = session.rows::<String>(sql).await?;
-        let lines = lines.iter().filter_map(|line| parse(line));
-        for line in lines.filter(|line| is_holder || line.object != GLOBAL) {
-            for privilege in &line.privileges {
-                if line.is_revoked {
-                    privileges.restrict(privilege);
-                } else {
-                    privileges.grant(privilege, &line.object);
-                }
-            }
-        }
-    }
-    Ok(privileges)
-}
-
-/// Returns the privileges that a `GRANT` statement names, without their lists of columns.
-pub(crate) fn privileges_in(statement: &str) -> Vec<String> {
-    let privileges = parse(statement).into_iter().flat_map(|line| line.privileges);
-    privileges
-        .filter_map(|privilege| Some(privilege.split(" (").next()?.to_owned()))
-        .collect()
-}
-
-impl Line {
-    fn names(&self, privilege: &str) -> bool {
-        self.privileges
-            .iter()
-            .any(|known| known == privilege || known == "ALL PRIVILEGES")
-    }
+fn names(privileges: &[Privilege], name: &str, object: &GrantObject) -> bool {
+    let is_named = |own: &&Privilege| own.column.is_none() && (own.name == name || own.name == ALL_PRIVILEGES);
+    privileges.iter().filter(is_named).any(|own| own.object == *object)
 }
 
 /// How specific the server considers a pattern: the position of its first wildcard, or the maximum if it has none (`get_sort` in
@@ -243,69 +205,6 @@ fn specificity(pattern: &str) -> usize {
         }
     }
     usize::MAX
-}
-
-/// Returns the schema pattern of a grant on a whole schema, without the enclosing backticks.
-fn schema_pattern_of(object: &str) -> Option<&str> {
-    object.strip_prefix('`')?.strip_suffix("`.*")
-}
-
-/// Whether the object is this whole schema, or a pattern that matches it.
-fn is_schema(object: &str, schema: &str) -> bool {
-    let pattern = schema_pattern_of(object);
-    pattern.is_some_and(|pattern| {
-        let pattern: Vec<char> = pattern.replace("``", "`").chars().collect();
-        let name: Vec<char> = schema.chars().collect();
-        matches(&pattern, &name)
-    })
-}
-
-/// `_` matches one character, `%` any number, and `\` escapes them. Names have at most 64 characters.
-fn matches(pattern: &[char], name: &[char]) -> bool {
-    match pattern {
-        [] => name.is_empty(),
-        ['%', rest @ ..] => (0..=name.len()).any(|at| matches(rest, &name[at..])),
-        ['\\', exact, rest @ ..] => name.first() == Some(exact) && matches(rest, &name[1..]),
-        ['_', rest @ ..] => !name.is_empty() && matches(rest, &name[1..]),
-        [exact, rest @ ..] => name.first() == Some(exact) && matches(rest, &name[1..]),
-    }
-}
-
-/// Parses `GRANT a, b ON x TO …` or `REVOKE a ON x FROM …`. Returns `None` for role grants.
-fn parse(line: &str) -> Option<Line> {
-    let mut tokens = spanned(line, Escapes::SingleQuoted).into_iter();
-    let (verb, verb_span) = tokens.next()?;
-    let is_revoked = verb.is_word("REVOKE");
-    if !is_revoked && !verb.is_word("GRANT") {
-        return None;
-    }
-    let (_, on) = tokens.find(|(token, _)| token.is_word("ON"))?;
-    let (_, to) = tokens.find(|(token, _)| token.is_word(if is_revoked { "FROM" } else { "TO" }))?;
-    // A comma in a list of columns does not end the privilege.
-    let mut depth = 0;
-    let privileges = line[verb_span.end..on.start].split(|c| {
-        depth += i32::from(c == '(') - i32::from(c == ')');
-        c == ',' && depth == 0
-    });
-    let grant_option = has_grant_option(&line[to.end..]).then_some("GRANT OPTION");
-    Some(Line {
-        is_revoked,
-        privileges: privileges
-            .chain(grant_option)
-            .map(|privilege| privilege.trim().to_uppercase())
-            .collect(),
-        object: line[on.end..to.start].trim().to_owned(),
-    })
-}
-
-/// Whether the clause `WITH GRANT OPTION` follows the account. The account's name and its password hash can contain any text, and
-/// not every server escapes quotes in them, so only the text after the last quote is read.
-fn has_grant_option(grantee: &str) -> bool {
-    let options = grantee.rsplit(['\'', '`', '"']).next().unwrap_or_default();
-    tokens(options, Escapes::Nowhere)
-        .iter()
-        .tuple_windows()
-        .any(|(with, grant, option)| with.is_word("WITH") && grant.is_word("GRANT") && option.is_word("OPTION"))
 }
 
 #[cfg(test)]
@@ -350,23 +249,6 @@ mod tests {
         assert_eq!(grants.scope("my_shop"), "`my\\_shop`.*");
         assert_eq!(Grants::new("p@h", [lines[1]]).scope("my_shop"), "`my_shop`.*");
         assert_eq!(Grants::default().scope("my_shop"), "`my\\_shop`.*");
-    }
-
-    #[test]
-    fn keywords_in_names_are_ignored() {
-        let has_option = |line| parse(line).unwrap().privileges.contains(&"GRANT OPTION".to_owned());
-        assert!(has_option("GRANT SELECT ON *.* TO `p`@`h` WITH GRANT OPTION"));
-        assert!(has_option(
-            "GRANT SELECT ON *.* TO 'o'brien'@'h' WITH GRANT OPTION MAX_USER_CONNECTIONS 5"
-        ));
-        assert!(!has_option("GRANT SELECT ON *.* TO `p WITH GRANT OPTION`@`h`"));
-        assert!(!has_option("GRANT SELECT ON *.* TO 'p' WITH GRANT OPTION #'@'h'"));
-        assert!(!has_option("GRANT SELECT ON `a TO b WITH GRANT OPTION`.* TO `p`@`h`"));
-
-        let line = parse("GRANT SELECT (`x ON y`), INSERT ON `a TO b`.`t` TO `p`@`h`").unwrap();
-        assert_eq!(line.privileges, ["SELECT (`X ON Y`)", "INSERT"]);
-        assert_eq!(line.object, "`a TO b`.`t`");
-        assert_eq!(parse("GRANT `a ON b`@`%` TO `p`@`h`"), None);
     }
 
     #[test]

@@ -23,8 +23,8 @@ pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT
 
 /// Whether a meta schema can hold a table of this name.
 pub(crate) fn is_own_table(name: &str) -> bool {
-    const NAMES: &str = "acknowledged catalog conflict copied_object copy cutover ddl_journal dropped_trigger fence heartbeat lost_rows \
-                         progress scope session shared_table table_definition verification";
+    const NAMES: &str = "acknowledged catalog conflict copy cutover ddl_journal dropped_trigger fence heartbeat installed_object \
+                         lost_rows progress scope session shared_table stored_object table_definition verification";
     NAMES.split(' ').any(|own| own == name)
         || [MARKER_TABLE, "ddl_begun_", "ddl_renamed_"]
             .iter()

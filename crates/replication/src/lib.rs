@@ -23,6 +23,7 @@
 //! | How are items encoded, and how fast may they be sent? | [`wire`], [`link`] |
 //! | Who may write, and which transactions may be combined or run in parallel? | [`ownership`], [`apply`] |
 //! | Are both sides equal? | [`verify`] |
+//! | Which views, stored programs and accounts does the target need? | [`objects`] |
 //! | May applications move to the target? | [`cutover`] |
 //!
 //! Every error that a user sees has a code from [`diagnostic`]. The algorithms are described in `docs/algorithms`.
@@ -42,6 +43,7 @@ pub mod fixtures;
 pub mod ids;
 pub mod job;
 pub mod link;
+pub mod objects;
 pub mod ownership;
 pub mod resync;
 pub mod scope;

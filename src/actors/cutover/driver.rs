@@ -7,18 +7,22 @@ use std::time::Duration;
 
 use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, CutoverStep, StepOutcome, switch_refused};
 use peer_cluster::job_table::{HoldKind, JobRecord, Register};
+use peer_mysql::cutover::takeover::{install_objects, load_objects, store_objects};
 use peer_replication::cutover::failback::failback_name;
-use peer_replication::cutover::{Inventory, ItemFilter, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply};
+use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::document::to_document;
 use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
+use peer_replication::objects::{InstallReport, InstallStage, ItemOutcome};
 use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_schema::printable::abbreviated_list;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::actors::cutover::preparation::{ServerPair, compare};
+use crate::actors::cutover::preparation::{ServerPair, compare, require_verified};
 use crate::actors::cutover::readiness::{failback_of, format_objects, streaming_status};
+use crate::actors::cutover::standby::keys_in_use;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
@@ -160,30 +164,32 @@ impl Driver<'_> {
         Ok(StepOutcome::Done)
     }
 
+    /// Creates everything but the triggers, and stores the objects on the target, so that the rest needs the source no more.
     async fn migrate_objects(&mut self) -> Result<(), Diagnostic> {
-        let objects = self.state.missing.iter().chain(&self.state.existing);
-        let mut inventory = Inventory::of_objects(objects, &ItemFilter::default());
-        let copied = self.servers.copy_objects(&self.state.missing, &mut inventory).await;
-        let verified: Vec<_> = inventory.with_outcome(ItemOutcome::Verified).map(|item| &item.name).collect();
-        let is_created = |object: &&ServerObject| object.kind != ObjectKind::Trigger && verified.contains(&&(*object).into());
-        let created = format_objects(self.state.missing.iter().filter(is_created));
-        if !created.is_empty() {
-            self.note(format!("Created on the target: {created}.")).await;
-        }
-        copied?;
+        let (objects, report) = self.servers.migrate(&self.state, InstallStage::Preparation).await?;
+        self.note_created(&report).await;
+        require_verified(&self.spec.name, &report)?;
         self.state.target_digest = self.servers.target.ask(&self.state.digest_command()).await?.programs_digest;
-        // An existing account can be granted privileges only on objects that exist, so those are created first.
-        self.servers.compare_objects(&self.state.existing, &mut inventory).await?;
-        inventory.close("it was neither created nor compared");
-        self.servers.require_verified(&inventory)?;
-        for remark in inventory.details(ItemOutcome::Verified) {
+        let kept = self.record().map(|record| keys_in_use(&record)).unwrap_or_default();
+        let job = self.job_id();
+        let key = store_objects(&mut self.servers.target, &job, &objects, &self.peer.new_id(), &kept).await?;
+        self.state.objects_key = Some(key);
+        for remark in report.inventory.details(ItemOutcome::Verified) {
             self.note(remark).await;
         }
-        if !self.state.existing.is_empty() {
-            let existing = format_objects(&self.state.existing);
-            self.note(format!("Verified on the target: {existing}.")).await;
+        let verified = report.inventory.summary(ItemOutcome::Verified);
+        if !verified.is_empty() {
+            self.note(format!("Verified on the target: {verified}.")).await;
         }
         Ok(())
+    }
+
+    async fn note_created(&mut self, report: &InstallReport) {
+        let created: Vec<String> = report.created.iter().map(ToString::to_string).collect();
+        if !created.is_empty() {
+            self.note(format!("Created on the target: {}.", abbreviated_list(&created)))
+                .await;
+        }
     }
 
     async fn prepare(&mut self) -> Result<(), Diagnostic> {
@@ -388,10 +394,7 @@ impl Driver<'_> {
     /// is paused or has failed, this step fails and is retried. If an operator stops or purges the job instead, the cut-over
     /// continues without those transactions.
     async fn drain_late_transactions(&mut self) -> Result<(), Diagnostic> {
-        let is_retired = || {
-            self.record()
-                .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
-        };
+        let is_retired = || self.record().is_some_and(|record| record.has_cutover_hold());
         if self
             .state
             .drained
@@ -442,10 +445,7 @@ impl Driver<'_> {
         {
             return Ok(());
         }
-        if self
-            .record()
-            .is_some_and(|record| !record.holds.values().any(|hold| hold.is_cutover))
-        {
+        if self.record().is_some_and(|record| !record.has_cutover_hold()) {
             self.change(
                 job,
                 JobTableChange::Retire(format!("switched to {}", format_address(&self.state.target))),
@@ -456,28 +456,41 @@ impl Driver<'_> {
             .target
             .ask(&ServerCommand::Retire(self.job_id(), self.state.instance.clone()))
             .await?;
-        let triggers: Vec<_> = self
-            .state
-            .missing
-            .iter()
-            .filter(|object| object.kind == ObjectKind::Trigger)
-            .cloned()
-            .collect();
-        let mut created = Vec::new();
-        for trigger in &triggers {
-            match self.servers.copy_object(trigger, false).await? {
-                Ok(_) => created.push(trigger),
-                // The switch is committed, so the target must be opened in any case.
-                Err(_) => {
-                    let found = format!("the switch is complete, but the target already had a different {trigger}");
-                    let fix = "replace it with the source's definition; a failback job saves that in peer_meta.dropped_trigger";
-                    self.failure = Some(switch_refused(job, found, "", fix));
-                }
-            }
+        let Some(key) = self.state.objects_key.clone() else {
+            return Ok(());
+        };
+        // Once the target has been opened, its objects belong to the applications.
+        if self
+            .servers
+            .target
+            .ask(&ServerCommand::Prepare(self.state.terms()))
+            .await?
+            .is_committed
+            .is_some()
+        {
+            return Ok(());
         }
-        if !created.is_empty() {
-            self.note(format!("Created on the target: {}.", format_objects(created)))
-                .await;
+        let id = self.job_id();
+        let allows_stronger = self.state.options.allow_stronger_definers;
+        let target = &mut self.servers.target;
+        let failures = match load_objects(target, &id, &key).await {
+            Ok(objects) => {
+                let report = install_objects(target, &id, &objects, InstallStage::Takeover, allows_stronger).await?;
+                self.note_created(&report).await;
+                report.inventory.failures()
+            }
+            Err(fault) if fault.code == ErrorCode::StandbyIncomplete => Some(fault.found.to_string()),
+            Err(fault) => return Err(fault),
+        };
+        // The switch is committed, so the target must be opened in any case.
+        if let Some(failures) = failures {
+            let fix = "create these objects on the target yourself; a failback job saves the source's triggers in peer_meta.dropped_trigger";
+            self.failure = Some(switch_refused(
+                job,
+                format!("the switch is complete, but: {failures}"),
+                "",
+                fix,
+            ));
         }
         Ok(())
     }
@@ -589,6 +602,10 @@ impl Driver<'_> {
             }
             _ => format!("The failback job is streaming. To switch back, run `peer switch {back}`."),
         };
+        if phase == CutoverPhase::Done {
+            let note = std::mem::take(&mut self.state.closing_note);
+            self.state.steps.extend(note.lines().map(str::to_owned));
+        }
         (self.state.phase, self.state.fault) = (phase, self.failure.clone());
         self.note(step).await;
     }

@@ -1,5 +1,5 @@
 //! Cut-overs: `readiness` checks whether one can begin, `driver` runs it to completion, and `old_source` monitors the old source
-//! afterwards.
+//! afterwards. `standby` keeps a job's objects on its target.
 //!
 //! Every peer watches the job table and drives the cut-overs that are assigned to it. The live peer with the lowest id also takes
 //! over the cut-overs of dead peers.
@@ -8,6 +8,7 @@ mod driver;
 mod old_source;
 mod preparation;
 pub(crate) mod readiness;
+pub(crate) mod standby;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
                     let running = before.remove(&key).filter(|task| !task.is_finished());
                     tasks.insert(key, running.unwrap_or_else(start));
                 }
-                if is_driver(&peer, &cutover.driver) {
+                if !cutover.is_promotion && is_driver(&peer, &cutover.driver) {
                     let key = (name.clone(), "driver", cutover.initiator.clone(), cutover.number);
                     let start = || {
                         spawn_for_job(

@@ -1,26 +1,65 @@
 //! Monitors the old source of a switched job until the job is purged or switched back. If that server becomes writable or
-//! receives an unexpected write, this module publishes the violation (a breach).
+//! receives an unexpected write, this module publishes the violation (a breach). After a promotion, it first waits for the old source to
+//! come back, and keeps it read-only until it has rejoined.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::cutover::{Cutover, CutoverPhase};
+use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_mysql::cutover::closed_source;
 use peer_mysql::source::binlog::ReaderOptions;
-use peer_replication::cutover::SourceViolation;
 use peer_replication::cutover::failback::failback_name;
+use peer_replication::cutover::{ServerCommand, SourceViolation};
+use peer_replication::job::Task;
 use tokio::time::sleep;
 use tracing::{debug, error};
 
 use crate::actors::binlog_watch::source_peer;
 use crate::actors::handle::PeerHandle;
+use crate::actors::requests::remote_server;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Interval at which each peer tries to log in to the old source of a promotion.
+const RETURN_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn is_watched_locally(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
-    is_closed(peer, record, cutover) && source_peer(record, &peer.view()).as_ref() == Some(peer.node())
+    // Only a peer in the old site may be able to reach the server, and the others cannot tell which one that is.
+    is_closed(peer, record, cutover)
+        && (is_lost(record, cutover) || source_peer(record, &peer.view()).as_ref() == Some(peer.node()))
+}
+
+/// Whether this is a promotion whose old source has not rejoined.
+fn is_lost(record: &JobRecord, cutover: &Cutover) -> bool {
+    cutover.is_promotion && OldSource::of(record).is_none_or(|old| old.rejoined_at.is_none())
+}
+
+/// Makes the old source of a promotion read-only whenever it is writable, if this peer may, and publishes its state.
+async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) {
+    let job = &record.name;
+    let ask = async |order| remote_server::answer(peer, job, Task::Source, Some(&cutover.source), &order).await;
+    while let Some(current) = peer.record(job).filter(|current| is_lost(current, cutover)) {
+        if let Ok(mut reply) = ask(ServerCommand::Inspect).await {
+            if reply.is_writable {
+                match ask(ServerCommand::Demote(cutover.terms())).await {
+                    Ok(demoted) => reply = demoted,
+                    Err(error) => debug!(%job, %error, "cannot make the old source read-only"),
+                }
+            }
+            let known = OldSource::of(&current);
+            if known.as_ref().is_none_or(|old| old.is_writable != reply.is_writable) {
+                error!(%job, is_writable = reply.is_writable, "the old source of a promoted job is back, and has not rejoined");
+                let returned = OldSource {
+                    revision: known.map_or(0, |old| old.revision.saturating_add(1)),
+                    is_writable: reply.is_writable,
+                    rejoined_at: None,
+                };
+                drop(peer.jobs().publish(job, returned.write(record.incarnation)).await);
+            }
+        }
+        sleep(RETURN_INTERVAL).await;
+    }
 }
 
 fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
@@ -35,6 +74,10 @@ fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
 }
 
 pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cutover) {
+    if is_lost(&record, &cutover) {
+        return await_rejoin(&peer, &record, &cutover).await;
+    }
+    let rejoined_at = OldSource::of(&record).and_then(|old| old.rejoined_at);
     let Some(spec) = record
         .job_spec()
         .filter(|_| SourceViolation::of(&record).is_none_or(|breach| !breach.is_write))
@@ -64,7 +107,7 @@ pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cut
             peer.me().cluster_id(),
             &record.job_id(),
             1,
-            cutover.closed_at.clone(),
+            rejoined_at.unwrap_or_else(|| cutover.closed_at.clone()),
             HEARTBEAT,
         );
         loop {

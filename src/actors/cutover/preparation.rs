@@ -1,19 +1,17 @@
 //! The steps of a cut-over that read or change both servers before the decision to switch: comparing their data, and copying
 //! schema objects and `AUTO_INCREMENT` counters to the target.
 
-use std::collections::BTreeMap;
-
 use peer_cluster::cutover::{Cutover, switch_refused};
-use peer_replication::cutover::{
-    Inventory, ItemName, ItemOutcome, ItemResult, ObjectDefinition, ObjectKind, ServerCommand, ServerObject, definition_result,
-};
+use peer_mysql::cutover::takeover::{install_objects, raise_counters, read_objects};
+use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::redactable;
+use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ItemOutcome, ObjectSet};
 use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::verify::runs;
 
 /// The source and the target of a cut-over, as the readiness check found them.
@@ -22,7 +20,6 @@ pub(super) struct ServerPair<'a> {
     pub target: RemoteServer<'a>,
     spec: &'a JobSpec,
     schemas: Vec<String>,
-    definers: Vec<String>,
 }
 
 impl<'a> ServerPair<'a> {
@@ -32,137 +29,36 @@ impl<'a> ServerPair<'a> {
             target: RemoteServer::new(peer, spec, Task::Sink).at(&cutover.target),
             spec,
             schemas: cutover.schemas.clone(),
-            definers: cutover.definers.clone(),
         }
     }
 
-    /// Compares the objects that the target already has, and records them in the inventory.
-    pub(super) async fn compare_objects(
+    /// Reads the objects that the switch migrates, and installs them on the target up to `stage`.
+    pub(super) async fn migrate(
         &mut self,
-        objects: &[ServerObject],
-        inventory: &mut Inventory,
-    ) -> Result<(), Diagnostic> {
-        for object in objects {
-            let result = match self.compare_object(object).await {
-                Err(fault) if is_transient(&fault) => return Err(fault),
-                Err(fault) => Err(format!("it cannot be compared ({})", fault.code)),
-                Ok(result) => result,
-            };
-            inventory.record(&object.into(), result);
-        }
-        Ok(())
-    }
-
-    async fn compare_object(&mut self, object: &ServerObject) -> Result<ItemResult, Diagnostic> {
-        let unreadable = || Err("its definition cannot be read".to_owned());
-        if object.kind == ObjectKind::User {
-            let show = ServerCommand::ShowAccount(object.clone(), self.schemas.clone());
-            let (source, target) = tokio::try_join!(self.source.ask(&show), self.target.ask(&show))?;
-            let accounts = source.account.zip(target.account);
-            return Ok(accounts.map_or_else(unreadable, |(source, target)| source.verify(&target)));
-        }
-        // After an earlier switch in the other direction, it is the source that remembers the copy.
-        let is_same = is_copy(object, &mut self.source, &mut self.target).await?
-            || is_copy(object, &mut self.target, &mut self.source).await?;
-        Ok(definition_result(is_same))
-    }
-
-    /// Refuses the switch if an item has failed, and names all such items.
-    pub(super) fn require_verified(&self, inventory: &Inventory) -> Result<(), Diagnostic> {
-        let failed = inventory.with_outcome(ItemOutcome::Failed).next();
-        let Some(first) = failed else { return Ok(()) };
-        Err(switch_refused(
-            &self.spec.name,
-            inventory.details(ItemOutcome::Failed).join(" "),
-            "objects and accounts that are the same on both sides",
-            format!(
-                "correct them on the target, or accept a difference, as with --exclude '{}'",
-                first.name.pattern()
-            ),
-        ))
-    }
-
-    /// Creates the objects on the target, and records them in the inventory. For a trigger, it only tests that the target would
-    /// accept it. Objects can depend on each other, so failed objects are retried until a round creates nothing new.
-    ///
-    /// # Errors
-    /// The first error of that last round.
-    pub(super) async fn copy_objects(&mut self, objects: &[ServerObject], inventory: &mut Inventory) -> Result<(), Diagnostic> {
-        let mut left: Vec<&ServerObject> = objects.iter().collect();
-        while !left.is_empty() {
-            let mut failed = Vec::new();
-            for object in &left {
-                match self.copy_object(object, object.kind == ObjectKind::Trigger).await {
-                    Ok(result) => inventory.record(&(*object).into(), result),
-                    Err(fault) => failed.push((*object, fault)),
-                }
-            }
-            if failed.len() == left.len() {
-                return Err(failed.swap_remove(0).1);
-            }
-            left = failed.into_iter().map(|(object, _)| object).collect();
-        }
-        Ok(())
-    }
-
-    pub(super) async fn copy_object(&mut self, object: &ServerObject, is_trial: bool) -> Result<ItemResult, Diagnostic> {
-        let carried = async {
-            let order = match object.kind {
-                ObjectKind::User => {
-                    let shown = self
-                        .source
-                        .ask(&ServerCommand::ShowAccount(object.clone(), self.schemas.clone()))
-                        .await?;
-                    shown.account.map(ServerCommand::CreateAccount)
-                }
-                _ => {
-                    let shown = self.source.ask(&ServerCommand::Show(object.clone())).await?;
-                    let definer = shown.definition.as_ref().map(ObjectDefinition::definer);
-                    if definer.is_some_and(|definer| !self.definers.contains(&definer)) {
-                        return Err(switch_refused(
-                            &self.spec.name,
-                            "its definer has changed since the check",
-                            "",
-                            Action::rerun(&[]),
-                        ));
-                    }
-                    shown.definition.map(if is_trial {
-                        ServerCommand::TryTrigger
-                    } else {
-                        ServerCommand::Create
-                    })
-                }
-            };
-            let Some(order) = order else {
-                return Ok(Err("its definition cannot be read".to_owned()));
-            };
-            let reply = self.target.ask(&order).await?;
-            let is_same = reply.has_same_definition || !matches!(order, ServerCommand::Create(_));
-            Ok(definition_result(is_same))
-        };
-        carried.await.map_err(|fault| {
-            let fix = match fault.code {
-                ErrorCode::LockConflict => "end the target transaction that is using this object's table; to find it, query \
-                     information_schema.INNODB_TRX on the target"
-                    .into(),
-                ErrorCode::MissingPrivilege => Action::job_command("grants", &["--switch", "--objects", "--apply"]),
-                ErrorCode::SecretUseForbidden => fault.fix.clone(),
-                ErrorCode::UntrustedCreator => fault.fix.clone().note("Leave it on during the switch."),
-                // The job would fail if the target had a trigger.
-                _ if object.kind == ObjectKind::Trigger => "correct the trigger on the source".into(),
-                _ => format!(
-                    "create the object on the target manually, with its grants if it is an account, and add --exclude '{}'",
-                    ItemName::from(object).pattern()
-                )
-                .into(),
-            };
-            switch_refused(
+        cutover: &Cutover,
+        stage: InstallStage,
+    ) -> Result<(ObjectSet, InstallReport), Diagnostic> {
+        let (mut objects, _) = read_objects(&mut self.source, cutover.has_accounts).await?;
+        objects.exclude(&ItemFilter::excluding(&cutover.options.exclude));
+        let job = JobId::new(self.spec.name.clone(), cutover.incarnation);
+        let installed = install_objects(
+            &mut self.target,
+            &job,
+            &objects,
+            stage,
+            cutover.options.allow_stronger_definers,
+        )
+        .await;
+        let report = installed.map_err(|fault| match fault.code {
+            ErrorCode::LockConflict => switch_refused(
                 &self.spec.name,
-                redactable!("{object}: {}", fault.found),
-                "an object that the target accepts",
-                fix,
-            )
-        })
+                fault.one_line(),
+                "",
+                "end the target transaction that is using this table; to find it, query information_schema.INNODB_TRX on the target",
+            ),
+            _ => fault,
+        })?;
+        Ok((objects, report))
     }
 
     /// Refuses the switch if the stored programs of a server are no longer those that were copied and compared.
@@ -194,42 +90,29 @@ impl<'a> ServerPair<'a> {
         let order = ServerCommand::ReadCounters(self.schemas.clone());
         let wanted = self.spec.scope().selector();
         let source = self.source.ask(&order).await?.counters.into_iter();
-        let source: Vec<_> = source
-            .filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next)))
-            .collect();
-        let mut schemas: Vec<_> = source.iter().map(|(table, _)| table.schema.clone()).collect();
-        schemas.dedup();
-        if schemas.is_empty() {
-            return Ok(());
-        }
-        let target: BTreeMap<_, _> = self
-            .target
-            .ask(&ServerCommand::ReadCounters(schemas))
-            .await?
-            .counters
-            .into_iter()
-            .collect();
-        let lower: Vec<_> = source
-            .into_iter()
-            .filter(|(table, next)| target.get(table).is_some_and(|found| found < next))
-            .collect();
-        if !lower.is_empty() {
-            self.target.ask(&ServerCommand::RaiseCounters(lower)).await?;
-        }
-        Ok(())
+        let counters = source.filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next)));
+        raise_counters(&mut self.target, counters.collect()).await.map(drop)
     }
 }
 
-/// Whether the program on the server `copy` has the definition of the one on `original`, or was created from it.
-async fn is_copy(
-    object: &ServerObject,
-    original: &mut RemoteServer<'_>,
-    copy: &mut RemoteServer<'_>,
-) -> Result<bool, Diagnostic> {
-    let Some(definition) = original.ask(&ServerCommand::Show(object.clone())).await?.definition else {
-        return Ok(false);
+/// Refuses the switch if an item has failed, and names all such items.
+pub(super) fn require_verified(job: &JobName, report: &InstallReport) -> Result<(), Diagnostic> {
+    let failed = report.inventory.with_outcome(ItemOutcome::Failed).next();
+    let Some((first, found)) = failed.zip(report.inventory.failures()) else {
+        return Ok(());
     };
-    Ok(copy.ask(&ServerCommand::Compare(definition)).await?.has_same_definition)
+    let fix = if report.lacks_privileges || report.needs_trusted_creators {
+        Action::job_command("switch", &["--prepare", "--objects"])
+    } else {
+        let pattern = first.name.pattern();
+        Action::manual("correct the causes").note(format!("If you cannot, accept a difference, as with --exclude '{pattern}'."))
+    };
+    Err(switch_refused(
+        job,
+        found,
+        "objects and accounts that are the same on both sides",
+        fix,
+    ))
 }
 
 /// Runs `peer verify`, continuing even if the sink moves to another peer. Returns the report if its verdict is "equal".

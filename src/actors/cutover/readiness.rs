@@ -2,22 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use peer_cluster::cutover::{Cutover, CutoverOptions, switch_refused};
+use peer_cluster::cutover::{Cutover, CutoverOptions, TargetSetting, switch_refused};
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
-use peer_replication::cutover::{
-    Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome, ObjectKind, ServerCommand, ServerObject, ServerReply, ServerSurvey,
-};
+use peer_replication::cutover::{ServerCommand, ServerReply, ServerSurvey};
 use peer_replication::diagnostic::{Action, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
+use peer_replication::objects::{
+    InstallStage, Inventory, ItemFilter, ItemKind, ItemOutcome, ObjectKind, ObjectSelector, ServerObject,
+};
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
 use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 
+use crate::actors::cutover::preparation::{ServerPair, require_verified};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::actors::requests::remote_server::RemoteServer;
@@ -30,11 +32,24 @@ const IGNORED_CHECKS: [ErrorCode; 2] = [ErrorCode::ReplicationLoop, ErrorCode::T
 /// An XA transaction that has been prepared for longer than this is not expected to commit soon.
 const PREPARED_MS_MAX: u64 = 1000;
 
-/// Runs the readiness checks. Returns the cut-over's initial state and all faults that prevent it from starting. Notes for the
-/// operator are recorded in the state's `steps`.
-pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Diagnostics) {
+/// The result of the readiness checks.
+pub(crate) struct SwitchCheck {
+    /// The cut-over's initial state. Notes for the operator are in its `steps`.
+    pub cutover: Cutover,
+    /// Everything that prevents it from starting.
+    pub faults: Diagnostics,
+    /// The variables whose change would remove some of the faults.
+    pub target_settings: Vec<TargetSetting>,
+}
+
+/// A job that keeps objects is always switched with them, but with its accounts only if it keeps those too or `options` asks for objects.
+pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> SwitchCheck {
     let cutover = Cutover {
-        options,
+        has_accounts: options.objects || spec.keeps_accounts(),
+        options: CutoverOptions {
+            objects: options.objects || spec.keeps_objects(),
+            ..options
+        },
         driver: peer.node().clone(),
         initiator: peer.node().clone(),
         spec: Some(Box::new(spec.clone())),
@@ -45,6 +60,8 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
         spec,
         cutover,
         faults: Diagnostics::default(),
+        target_settings: Vec::new(),
+        migrated: Vec::new(),
     };
     readiness.check_job().await;
     if readiness.faults.is_empty() {
@@ -53,7 +70,11 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
     if readiness.faults.is_empty() && !readiness.cutover.options.no_failback {
         readiness.check_failback().await;
     }
-    (readiness.cutover, readiness.faults)
+    SwitchCheck {
+        cutover: readiness.cutover,
+        faults: readiness.faults,
+        target_settings: readiness.target_settings,
+    }
 }
 
 /// Returns the status of a job's sink, or `None` unless the sink has copied all tables and is streaming.
@@ -63,7 +84,7 @@ pub(super) async fn streaming_status(peer: &PeerHandle, job: &JobName) -> Option
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == TableCopyState::Done)).then_some(sink)
 }
 
-pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
+pub(crate) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
     let mut back = failback(spec, start);
     let Some(sink) = back.sink.as_mysql_mut() else { return back };
     sink.drop_triggers = cutover.options.objects;
@@ -86,17 +107,49 @@ fn any_table(spec: &JobSpec, schema: &str) -> Option<SelectedTable> {
     choose_one(&spec.tables, &spec.selection, &TableName::new(schema, "any table"))
 }
 
+fn is_at(database: &DatabaseSpec, (host, port): &(String, u16)) -> bool {
+    database.host.eq_ignore_ascii_case(host) && database.port == *port
+}
+
 struct Readiness<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     cutover: Cutover,
     faults: Diagnostics,
+    target_settings: Vec<TargetSetting>,
+    /// The objects that the switch creates on the target.
+    migrated: Vec<ServerObject>,
 }
 
 impl Readiness<'_> {
     fn refuse(&mut self, found: &str, expected: &str, fix: impl Into<Action>) {
         let job = &self.spec.name;
         self.faults.push(switch_refused(job, found, expected, fix));
+    }
+
+    fn preparation(&self) -> Action {
+        let objects = (self.cutover.has_accounts && !self.spec.keeps_accounts()).then_some("--objects");
+        Action::job_command("switch", &["--prepare"].into_iter().chain(objects).collect::<Vec<_>>())
+    }
+
+    /// Says how to take back the privileges that the accounts needed only for the switch. It has one step per line.
+    fn revocation_note(&self, source: &ServerSurvey, target: &ServerSurvey) -> String {
+        let when = if self.cutover.options.no_failback {
+            "Purge the job"
+        } else {
+            "When you no longer need to switch back, purge both jobs"
+        };
+        let revoke = |survey: &ServerSurvey, (host, port): &(String, u16)| {
+            format!(
+                "  REVOKE ALL PRIVILEGES, GRANT OPTION FROM {}; -- on {host}:{port}",
+                one_line(&survey.account)
+            )
+        };
+        format!(
+            "The job's accounts have administrative privileges. {when}, and unless something else uses the accounts, run:\n{}\n{}",
+            revoke(source, &self.cutover.source),
+            revoke(target, &self.cutover.target)
+        )
     }
 
     async fn check_job(&mut self) {
@@ -176,18 +229,21 @@ impl Readiness<'_> {
             survey(Task::Sink, targets.into_iter().collect::<Vec<_>>())
         ) {
             (Ok(source), Ok(target)) => {
+                self.cutover.was_source_writable = source.is_writable;
+                self.cutover.was_target_read_only = !target.is_writable;
+                self.cutover.source = source.address.clone();
+                self.cutover.target = target.address.clone();
+                self.cutover.closing_note = self.revocation_note(&source.survey, &target.survey);
                 self.check_flavors(&source.survey, &target.survey);
                 self.check_privileges(&source, &target);
                 self.check_writers(&source, &target);
-                self.check_objects(&source, &target, &tables);
+                self.check_objects(&source.survey, &target.survey, &tables);
                 self.check_tables(&source.survey, &target.survey, &tables);
                 self.check_fences(&source, &target);
                 self.recover_failback_hosts(&source, &target);
-                self.show_accounts().await;
-                self.check_definers(&source.survey).await;
-                self.cutover.was_source_writable = source.is_writable;
-                self.cutover.was_target_read_only = !target.is_writable;
-                (self.cutover.source, self.cutover.target) = (source.address, target.address);
+                if self.cutover.options.objects && source.survey.sees_all && target.survey.sees_all {
+                    self.check_migration(&source.survey, &target.survey).await;
+                }
             }
             (source, target) => self.faults.0.extend(source.err().into_iter().chain(target.err())),
         }
@@ -196,17 +252,12 @@ impl Readiness<'_> {
     fn check_flavors(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
         let options = self.cutover.options.clone();
         let limited = source.limited_flavor.as_ref().or(target.limited_flavor.as_ref());
-        if let Some(flavor) = limited.filter(|_| !options.wait_for_quiet || options.objects) {
+        if let Some(flavor) = limited.filter(|_| !options.wait_for_quiet) {
             self.refuse(
-                &format!(
-                    "one of the servers is {flavor}, which has no super_read_only and whose accounts and stored programs differ \
-                     from MySQL's"
-                ),
-                "MySQL on both sides, which is required to hold writes and to use --objects",
-                "stop the applications and switch with --wait-for-quiet. Create accounts and stored programs on the target \
-                 manually; create triggers and events only after the switch",
+                &format!("one of the servers is {flavor}, which has no super_read_only"),
+                "MySQL on both sides, which is required to hold writes",
+                Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"])),
             );
-            self.cutover.options.objects = false;
         } else if source.forgets_settings && !options.wait_for_quiet {
             let note = "Note: the source does not support SET PERSIST. Add read_only to its my.cnf after the switch; otherwise a \
                 restart will make the source writable again and raise an alert.";
@@ -227,11 +278,7 @@ impl Readiness<'_> {
             let lacking: Vec<&str> = needs.into_iter().filter_map(|(need, lacks)| lacks.then_some(need)).collect();
             if !lacking.is_empty() {
                 let found = format!("the job's account on the {side} is not allowed to {}", lacking.join(", nor "));
-                self.refuse(
-                    &found,
-                    "the privileges required for a switch",
-                    Action::job_command("grants", &["--switch", "--apply"]),
-                );
+                self.refuse(&found, "the privileges required for a switch", self.preparation());
             }
         }
     }
@@ -288,14 +335,7 @@ impl Readiness<'_> {
             );
         }
         if target.is_writable {
-            let scope = if target.survey.forgets_settings { "GLOBAL" } else { "PERSIST" };
-            self.refuse(
-                "the target is writable",
-                "a target that rejects application writes until the switch opens it",
-                Action::sql(format!("SET {scope} read_only = ON"))
-                    .on(Side::Target)
-                    .note("The job can still write to it."),
-            );
+            self.require_read_only(target);
         }
         if source.survey.is_group_member || source.survey.ignores_persisted {
             let cause = if source.survey.is_group_member {
@@ -314,7 +354,7 @@ impl Readiness<'_> {
         let has_failback = !options.no_failback;
         let moved = self.cutover.events.clone();
         let on_source = source.survey.unfenced.iter().filter(|object| {
-            has_failback && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
+            has_failback && !moved.contains(object) || self.migrated.contains(object) && object.kind != ObjectKind::Event
         });
         let unfenced: BTreeSet<_> = on_source.chain(&target.survey.unfenced).cloned().collect();
         let (events, routines): (Vec<ServerObject>, Vec<ServerObject>) =
@@ -333,6 +373,7 @@ impl Readiness<'_> {
                     .to_owned(),
             );
         } else if !routines.is_empty() {
+            self.target_settings.push(TargetSetting::OfflineMode);
             let fix = Action::sql("SET PERSIST offline_mode = ON")
                 .on(Side::Target)
                 .note("The switch then also puts the source in offline_mode.");
@@ -365,6 +406,38 @@ impl Readiness<'_> {
                 "Note: {accounts} can still write despite read_only. A write to the old source raises an alert."
             ));
         }
+    }
+
+    /// Refuses a writable target. It does not advise `read_only` while that would stop another job.
+    fn require_read_only(&mut self, target: &ServerReply) {
+        let expected = "a target that rejects application writes until the switch opens it";
+        let is_stopped = |other: &JobSpec| {
+            let database = other.database(Task::Sink);
+            is_at(database, &target.address) && !target.survey.unrestricted_users.contains(&database.user)
+        };
+        let stopped = self
+            .other_jobs()
+            .into_iter()
+            .filter(|(_, other, _)| target.survey.sees_all && is_stopped(other));
+        let stopped: Vec<String> = stopped.map(|(name, ..)| name).collect();
+        if !stopped.is_empty() {
+            let found = format!(
+                "the target is writable, and read_only would stop these jobs: {}",
+                abbreviated_list(&stopped)
+            );
+            let fix = Action::manual("grant those jobs' accounts on the target CONNECTION_ADMIN, or SUPER on MySQL 5.7")
+                .note("Or stop the applications, and switch with --wait-for-quiet.");
+            return self.refuse(&found, expected, fix);
+        }
+        let scope = if target.survey.forgets_settings { "GLOBAL" } else { "PERSIST" };
+        self.target_settings.push(TargetSetting::ReadOnly);
+        self.refuse(
+            "the target is writable",
+            expected,
+            Action::sql(format!("SET {scope} read_only = ON"))
+                .on(Side::Target)
+                .note("The job can still write to it."),
+        );
     }
 
     /// Checks that the target has all tables of the job's schemas, because the applications need them after the switch.
@@ -413,81 +486,75 @@ impl Readiness<'_> {
         }
     }
 
-    async fn show_accounts(&mut self) {
-        let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
-        for account in self.cutover.missing.iter().filter(|object| object.kind == ObjectKind::User) {
-            match source
-                .ask(&ServerCommand::ShowAccount(account.clone(), self.cutover.schemas.clone()))
-                .await
-            {
-                Ok(answer) => self.cutover.steps.extend(
-                    answer
-                        .account
-                        .map(|shown| format!("The {account} gets only these privileges: {}.", shown.describe_privileges())),
-                ),
-                Err(fault) => return self.faults.push(fault),
+    /// Finds everything that would keep an object from being created or verified.
+    async fn check_migration(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
+        // Triggers and events are moved after the decision, when a missing privilege would leave both servers closed to writes.
+        let has_triggers = source.objects.iter().any(|object| object.kind == ObjectKind::Trigger);
+        let moves_events = !self.cutover.events.is_empty();
+        for (side, survey, is_needed) in [
+            ("source", source, moves_events || has_triggers),
+            ("target", target, moves_events),
+        ] {
+            if is_needed && !survey.may_define {
+                let found = format!("the job's account on the {side} is not allowed to change the objects of other definers");
+                return self.refuse(&found, "the privileges required for --objects", self.preparation());
             }
         }
-    }
-
-    /// Rejects the switch if a copied object would run with more privileges than it has on the source.
-    async fn check_definers(&mut self, source: &ServerSurvey) {
-        for (definer, objects) in &source.definers {
-            let objects = format_objects(objects.iter().filter(|object| self.cutover.missing.contains(object)));
-            if objects.is_empty() {
-                continue;
-            }
-            let command = ServerCommand::ShowPrivileges(definer.clone());
-            let mut on_source = RemoteServer::new(self.peer, self.spec, Task::Source);
-            let mut on_target = RemoteServer::new(self.peer, self.spec, Task::Sink);
-            let gained = match tokio::try_join!(on_source.ask(&command), on_target.ask(&command)) {
-                Ok((source, target)) => target.privileges.gained_over(&source.privileges),
-                Err(fault) => return self.faults.push(fault),
-            };
-            self.cutover.definers.push(definer.clone());
-            let Some(gained) = gained else { continue };
-            let found = format!(
-                "{}, the definer of {objects}, has more privileges on the target: {gained}",
-                one_line(definer)
-            );
-            if self.cutover.options.allow_stronger_definers {
-                self.cutover.steps.push(format!("Note: {found}."));
-            } else {
-                self.refuse(
-                    &found,
-                    "definers that are no stronger on the target than on the source",
-                    "revoke those privileges on the target, or review the objects' code and add --allow-stronger-definers",
-                );
-            }
-        }
-    }
-
-    /// Rejects the switch if it conflicts with another job that reads or writes the source. Returns the names of all jobs that do
-    /// so, with a placeholder for each job that the caller may not see.
-    fn check_other_jobs(&mut self, source: &ServerReply, target: &ServerReply) -> Vec<String> {
-        let is_at = |database: &DatabaseSpec, (host, port): &(String, u16)| {
-            database.host.eq_ignore_ascii_case(host) && database.port == *port
+        let mut servers = ServerPair::new(self.peer, self.spec, &self.cutover);
+        let (objects, report) = match servers.migrate(&self.cutover, InstallStage::Check).await {
+            Ok(checked) => checked,
+            Err(fault) => return self.faults.push(fault),
         };
+        let new_accounts = objects
+            .accounts
+            .iter()
+            .filter(|account| report.inventory.is_pending(&account.item()));
+        for account in new_accounts {
+            let privileges = account.privileges().describe();
+            self.cutover.steps.push(format!(
+                "The account {} gets only these privileges: {privileges}.",
+                account.name()
+            ));
+        }
+        self.check_exclusions(&report.inventory);
+        self.target_settings.extend(
+            report
+                .needs_trusted_creators
+                .then_some(TargetSetting::LogBinTrustFunctionCreators),
+        );
+        self.faults.0.extend(require_verified(&self.spec.name, &report).err());
+    }
+
+    /// Returns the other jobs that run or may run again, each with the name that the caller may see and whether it is being switched.
+    fn other_jobs(&self) -> Vec<(String, JobSpec, bool)> {
         let table = self.peer.jobs().view();
-        let mut names = Vec::new();
-        for record in table
+        let records = table
             .records()
-            .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record))
-        {
-            let Some(other) = record.job_spec().map(|other| self.peer.jobs().primaries().resolve_job(other)) else {
-                continue;
-            };
-            let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));
-            let writes = |server: &ServerReply| is_at(other.database(Task::Sink), &server.address);
-            if other.source.start == StartPoint::SnapshotOnly || !(reads_source || writes(source)) {
-                continue;
-            }
+            .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record));
+        let others = records.filter_map(|record| {
+            let other = self.peer.jobs().primaries().resolve_job(record.job_spec()?);
             let name = if self.peer.caller().covers(&record.name) {
                 record.name.0.as_str()
             } else {
                 "of another user"
             };
-            if Cutover::current(record).is_some_and(|cutover| cutover.phase.is_running()) {
+            let is_switching = Cutover::current(record).is_some_and(|cutover| cutover.phase.is_running());
+            (other.source.start != StartPoint::SnapshotOnly).then(|| (name.to_owned(), other, is_switching))
+        });
+        others.collect()
+    }
+
+    /// Rejects the switch if it conflicts with another job that reads or writes the source. Returns the names of all jobs that do
+    /// so, with a placeholder for each job that the caller may not see.
+    fn check_other_jobs(&mut self, source: &ServerReply, target: &ServerReply) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, other, is_switching) in self.other_jobs() {
+            let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));
+            let writes = |server: &ServerReply| is_at(other.database(Task::Sink), &server.address);
+            if !(reads_source || writes(source)) {
+                continue;
+            }
+            if is_switching {
                 self.refuse(
                     &format!("job {name} is being switched"),
                     "only one switch at a time on each server",
@@ -502,15 +569,15 @@ impl Readiness<'_> {
                     "stop the applications, and switch each job with --wait-for-quiet",
                 );
             }
-            names.push(name.to_owned());
+            names.push(name);
         }
         names
     }
 
-    /// Applies `--exclude` to the objects that the applications need.
-    fn take_inventory<'o>(&mut self, needed: impl Iterator<Item = &'o ServerObject>) -> Inventory {
+    /// Rejects a pattern of `--exclude` that matches nothing, and the exclusion of a trigger that would be lost.
+    fn check_exclusions(&mut self, all: &Inventory) {
         let filter = ItemFilter::excluding(&self.cutover.options.exclude);
-        let inventory = Inventory::of_objects(needed, &filter);
+        let inventory = Inventory::new(all.items().iter().map(|item| (item.name.clone(), None)), &filter);
         for pattern in filter.unmatched(&inventory) {
             let found = format!(
                 "the pattern `{}` matches nothing that the switch would copy",
@@ -518,83 +585,79 @@ impl Readiness<'_> {
             );
             self.refuse(&found, "KIND:SCHEMA.NAME or account:USER@HOST", "correct --exclude");
         }
-        let excluded: Vec<_> = inventory
-            .with_outcome(ItemOutcome::Excluded)
-            .map(|item| item.name.to_string())
-            .collect();
+        let excluded: Vec<_> = inventory.with_outcome(ItemOutcome::Excluded).map(|item| &item.name).collect();
         if !excluded.is_empty() {
-            self.cutover.steps.push(format!("Excluded: {}.", abbreviated_list(&excluded)));
+            let names: Vec<String> = excluded.iter().map(ToString::to_string).collect();
+            self.cutover.steps.push(format!("Excluded: {}.", abbreviated_list(&names)));
         }
-        inventory
-    }
-
-    /// Rejects the switch if a trigger would be lost, or an event would run only after the switch.
-    fn check_activity(&mut self, inventory: &Inventory, source: &ServerSurvey, target: &ServerSurvey) {
-        let mut excluded = inventory.with_outcome(ItemOutcome::Excluded).map(|item| &item.name);
-        let is_dropped = |name: &&ItemName| name.kind == ItemKind::Trigger && !self.cutover.options.no_failback;
-        if let Some(trigger) = excluded.find(is_dropped) {
+        let trigger = excluded.iter().find(|name| name.kind == ItemKind::Trigger);
+        if let Some(trigger) = trigger.filter(|_| !self.cutover.options.no_failback) {
             self.refuse(
                 &format!("{trigger} is excluded, but the failback job would drop it on the source"),
                 "no trigger on a table that the failback job writes",
                 "drop the trigger on the source yourself, or switch with --no-failback",
             );
         }
-        let is_only_on_target = |object: &&ServerObject| {
-            object.kind == ObjectKind::Event && inventory.is_pending(&(*object).into()) && !source.active.contains(object)
+    }
+
+    /// Says what the target lacks, and decides which events move.
+    fn check_objects(&mut self, source: &ServerSurvey, target: &ServerSurvey, tables: &[JobTableInfo]) {
+        let filter = ItemFilter::excluding(&self.cutover.options.exclude);
+        let selector = ObjectSelector::new(self.spec);
+        let is_needed = |object: &&ServerObject| match &object.table {
+            Some(table) => tables.iter().any(|own| own.source == *table),
+            None if object.kind == ObjectKind::User => source.active.contains(object),
+            None => selector.selects(object),
         };
-        let enabled = format_objects(target.active.iter().filter(is_only_on_target));
-        if !enabled.is_empty() {
+        let is_missing = |object: &&ServerObject| filter.selects(&(*object).into(), None) && !target.objects.contains(object);
+        let mut missing: Vec<ServerObject> = source.objects.iter().filter(is_needed).filter(is_missing).cloned().collect();
+        missing.sort_by_key(|object| object.kind);
+        let events = self.moved_events(source, target, &missing);
+        if target.sees_all {
+            self.note_missing(&missing);
+            let is_left = |object: &&ServerObject| {
+                let is_application = object.kind == ObjectKind::User && object.name != self.spec.source.endpoint.user;
+                is_application && !target.objects.contains(object) && !is_needed(object)
+            };
+            let left = format_objects(source.objects.iter().filter(is_left));
+            if !left.is_empty() {
+                self.cutover.steps.push(format!(
+                    "Note: a switch does not create roles, administrators or accounts without privileges on the job's schemas. The target \
+                     lacks {left}."
+                ));
+            }
+        }
+        let writing = format_objects(
+            missing
+                .iter()
+                .filter(|object| object.kind == ObjectKind::Trigger)
+                .chain(&events),
+        );
+        if self.cutover.options.objects {
+            self.migrated = missing;
+            self.cutover.events = events;
+            let is_extra = |object: &&ServerObject| object.kind != ObjectKind::User && !source.objects.contains(object);
+            let extra = format_objects(target.objects.iter().filter(is_extra));
+            if !extra.is_empty() {
+                self.cutover.steps.push(format!("Note: only the target has {extra}."));
+            }
+        } else if !self.cutover.options.exclude.is_empty() {
             self.refuse(
-                &format!("enabled on the target, but disabled on the source: {enabled}"),
-                "the same events before and after the switch",
-                "run ALTER EVENT … DISABLE on the target",
+                "--exclude for a switch that copies no objects",
+                "",
+                Action::rerun(&["--objects"]),
+            );
+        } else if !self.cutover.options.no_failback && !writing.is_empty() {
+            self.refuse(
+                &format!("the source has {writing}"),
+                "no writer on the old source other than the failback job",
+                Action::rerun(&["--objects"]).note("This moves them to the target."),
             );
         }
     }
 
-    /// Rejects the switch if an object that works on the source would have no definer on the target.
-    fn check_definers_exist(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
-        let has = |accounts: &[ServerObject], definer: &str| {
-            let wanted = ItemName::new(ItemKind::Account, "", definer);
-            accounts.iter().any(|account| ItemName::from(account) == wanted)
-        };
-        let usable = source.definers.iter().filter(|(definer, _)| has(&source.objects, definer));
-        let usable: BTreeSet<&ServerObject> = usable.flat_map(|(_, objects)| objects).collect();
-        let Cutover { missing, existing, .. } = self.cutover.clone();
-        for (survey, migrated) in [(source, &missing), (target, &existing)] {
-            for (definer, objects) in &survey.definers {
-                let objects = format_objects(
-                    objects
-                        .iter()
-                        .filter(|object| migrated.contains(object) && usable.contains(object)),
-                );
-                if !objects.is_empty() && !has(&target.objects, definer) && !has(&missing, definer) {
-                    self.refuse(
-                        &format!(
-                            "the target would lack the account {}, which is the definer of {objects}",
-                            one_line(definer)
-                        ),
-                        "definers that exist on the target",
-                        "create the account on the target",
-                    );
-                }
-            }
-        }
-    }
-
-    fn check_objects(&mut self, source: &ServerReply, target: &ServerReply, tables: &[JobTableInfo]) {
-        let source = &source.survey;
-        let target = &target.survey;
-        let is_needed = |object: &&ServerObject| match &object.table {
-            Some(table) => tables.iter().any(|own| own.source == *table),
-            None => object.kind != ObjectKind::User || source.active.contains(object),
-        };
-        let needed = source.objects.iter().filter(is_needed);
-        let inventory = self.take_inventory(needed.clone());
-        let selected = needed.filter(|object| inventory.is_pending(&(*object).into())).cloned();
-        let (existing, mut missing): (Vec<_>, Vec<_>) = selected.partition(|object| target.objects.contains(object));
-        // A scheduled event may access any table of its schema, so it is moved to the target only if the job replicates the whole
-        // schema.
+    /// An event may access any table of its schema, so it is moved to the target only if the job replicates the whole schema.
+    fn moved_events(&mut self, source: &ServerSurvey, target: &ServerSurvey, missing: &[ServerObject]) -> Vec<ServerObject> {
         let mut events = Vec::new();
         for event in source.active.iter().filter(|object| object.kind == ObjectKind::Event) {
             let reason = if any_table(self.spec, &event.scope).is_none() {
@@ -609,112 +672,20 @@ impl Readiness<'_> {
                 .steps
                 .push(format!("Note: {event} keeps running on the source, because {reason}."));
         }
-        missing.sort_by_key(|object| object.kind);
-        let is_limited = source.limited_flavor.is_some() || target.limited_flavor.is_some();
-        let carried = if self.cutover.options.objects || is_limited {
-            ""
-        } else {
-            " (--objects creates it)"
-        };
-        self.cutover.steps.extend(
-            missing
-                .iter()
-                .filter(|_| target.sees_all)
-                .map(|object| format!("The target is missing {object}{carried}.")),
-        );
-        let is_left = |object: &&ServerObject| {
-            let is_built_in = object.name.starts_with("mysql.");
-            object.kind == ObjectKind::User && !is_built_in && !target.objects.contains(object) && !is_needed(object)
-        };
-        let left = format_objects(source.objects.iter().filter(is_left));
-        if target.sees_all && !left.is_empty() {
-            self.cutover.steps.push(format!(
-                "Note: a switch does not create roles, administrators or accounts without privileges on the job's schemas. The target \
-                 lacks {left}."
-            ));
-        }
-        let writing = format_objects(
-            missing
-                .iter()
-                .filter(|object| object.kind == ObjectKind::Trigger)
-                .chain(&events),
-        );
-        if self.cutover.options.objects {
-            self.check_activity(&inventory, source, target);
-            self.check_plugins(&missing, source, target);
-            self.check_object_privileges(&missing, &events, source, target);
-            self.cutover.missing = missing;
-            self.cutover.existing = existing;
-            self.cutover.events = events;
-            self.check_definers_exist(source, target);
-            let is_extra = |object: &&ServerObject| object.kind != ObjectKind::User && !source.objects.contains(object);
-            let extra = format_objects(target.objects.iter().filter(is_extra));
-            if !extra.is_empty() {
-                self.cutover.steps.push(format!("Note: only the target has {extra}."));
-            }
-        } else if !self.cutover.options.no_failback && !writing.is_empty() {
-            self.refuse(
-                &format!("the source has {writing}"),
-                "no writer on the old source other than the failback job",
-                Action::rerun(&["--objects"]).note("This moves them to the target."),
-            );
-        }
+        events
     }
 
-    /// Checks the privileges for moving triggers and events in advance. The move happens after the decision to switch, and at
-    /// that point a missing privilege would leave both servers closed to writes.
-    fn check_object_privileges(
-        &mut self,
-        missing: &[ServerObject],
-        events: &[ServerObject],
-        source: &ServerSurvey,
-        target: &ServerSurvey,
-    ) {
-        let (accounts, programs): (Vec<_>, Vec<_>) = missing.iter().partition(|object| object.kind == ObjectKind::User);
-        let mut changed_on_source = events
-            .iter()
-            .chain(programs.iter().copied().filter(|object| object.kind == ObjectKind::Trigger));
-        let lacking = [
-            (
-                "create accounts on the target",
-                !accounts.is_empty() && !target.may_create_accounts,
-            ),
-            (
-                "set definers on the target",
-                programs.len() + events.len() > 0 && !target.may_define,
-            ),
-            ("set definers on the source", !events.is_empty() && !source.may_define),
-            (
-                "change objects defined by an administrator",
-                changed_on_source.any(|object| source.protected.contains(object))
-                    || events.iter().any(|event| target.protected.contains(event)),
-            ),
-        ];
-        for (need, _) in lacking.into_iter().filter(|(_, lacks)| *lacks) {
-            self.refuse(
-                &format!("the job's account is not allowed to {need}"),
-                "the privileges required for --objects",
-                Action::job_command("grants", &["--switch", "--objects", "--apply"]),
-            );
-        }
-    }
-
-    /// Checks that the target has the authentication plugins of the accounts to copy. If the target runs a newer MySQL version,
-    /// the plugin that it lacks is usually `mysql_native_password`.
-    fn check_plugins(&mut self, missing: &[ServerObject], source: &ServerSurvey, target: &ServerSurvey) {
-        for (plugin, accounts) in source
-            .plugins
-            .iter()
-            .filter(|(plugin, _)| !target.plugins.contains_key(*plugin))
-        {
-            let accounts = format_objects(accounts.iter().filter(|account| missing.contains(account)));
-            if !accounts.is_empty() {
-                self.refuse(
-                    &format!("the target does not have the plugin {plugin}, used by {accounts}"),
-                    "accounts that can log in on the target",
-                    "manually create each of these accounts, with its grants, on the target",
-                );
-            }
+    /// Adds one step for each account, and one for each kind of program.
+    fn note_missing(&mut self, missing: &[ServerObject]) {
+        for group in missing.chunk_by(|one, next| one.kind == next.kind && one.kind != ObjectKind::User) {
+            let is_created = match group[0].kind {
+                ObjectKind::User => self.cutover.has_accounts,
+                _ => self.cutover.options.objects,
+            };
+            let hint = if is_created { "" } else { " (--objects creates it)" };
+            self.cutover
+                .steps
+                .push(format!("The target is missing {}{hint}.", format_objects(group)));
         }
     }
 

@@ -60,6 +60,8 @@ pub enum JobTableChange {
     Hold(HoldKind, String),
     /// Stops the job after its cut-over, with this reason.
     Retire(String),
+    /// Applies the inner change and `Retire` in one write, so that a new job cannot start in between.
+    ThenRetire(Box<Self>, String),
     /// Stops the job, and hides it from Nomad's API.
     Hide,
     /// Mirrors the record of a job in another cluster. The instance id is used only if the job is new to this cluster.
@@ -337,6 +339,12 @@ impl JobTableWriter {
             JobTableChange::Claim(claim) => WriteResult::Changed(operations::claim(known()?, *claim)),
             JobTableChange::Moved(made) => WriteResult::Changed(operations::record_move(known()?, *made)),
             JobTableChange::Register(write) => WriteResult::Changed(write.apply(name, old).ok_or(OperationError::Absent)?),
+            JobTableChange::ThenRetire(change, reason) => {
+                let Some(changed) = self.apply(old, name, *change, actor.author.clone(), actor.at.clone())? else {
+                    return Ok(None);
+                };
+                WriteResult::Changed(operations::retire(&changed, &reason, &mut actor)?)
+            }
             JobTableChange::IfHolds(seen, _) if seen != known()?.holds_digest() => {
                 return Err(OperationError::HoldsChanged.into());
             }

@@ -1,5 +1,5 @@
-//! Access to a job's source or target server through any peer that can reach it. Used by cut-overs, and by the checks that
-//! `peer group` and `peer move` run.
+//! Access to a job's source or target server through any peer that can reach it. Used by cut-overs, by jobs that keep objects, and
+//! by the checks that `peer group` and `peer move` run.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use peer_cluster::cutover::Cutover;
 use peer_cluster::membership::member::name_of;
 use peer_cluster::placement::{Candidates, database_peers};
+use peer_mysql::cutover::takeover::ServerAccess;
 use peer_mysql::source::ReplicaSet;
 use peer_mysql::{credentials, cutover};
 use peer_replication::cutover::{ServerCommand, ServerReply};
@@ -24,6 +25,8 @@ use crate::transport::message::{Request, Response};
 
 /// Timeout for one request. It allows for a hanging login, which takes 5 s to fail.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Timeout for a request that runs statements for every object.
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for pinging the peer that served the previous request.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -128,8 +131,13 @@ impl<'a> RemoteServer<'a> {
     async fn send(&self, node: &NodeId, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
         let job = self.spec.name.clone();
         let server = self.server.clone();
+        let limit = if order.is_slow() {
+            SLOW_REQUEST_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
         let response = if self.peer.me().is_self(node) {
-            let answered = timeout(REQUEST_TIMEOUT, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
+            let answered = timeout(limit, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
             if let Ok(answered) = answered {
                 return answered;
             }
@@ -143,7 +151,7 @@ impl<'a> RemoteServer<'a> {
                 server,
                 order,
             };
-            self.peer.me().request(node, &request, REQUEST_TIMEOUT).await
+            self.peer.me().request(node, &request, limit).await
         };
         match response {
             Some(Response::ServerOrdered(answer)) => Ok(answer.into_inner()),
@@ -161,6 +169,12 @@ impl<'a> RemoteServer<'a> {
             "a peer that can reach the database",
             "check `peer members`, and start a peer at the database's site",
         )
+    }
+}
+
+impl ServerAccess for RemoteServer<'_> {
+    fn run(&mut self, order: &ServerCommand) -> impl Future<Output = Result<ServerReply, Diagnostic>> + Send {
+        self.ask(order)
     }
 }
 
@@ -193,11 +207,15 @@ pub(crate) async fn answer(
     let connector = peer.me().connector();
     let carried_out = async {
         credentials::permit(connector, &spec, task)?;
-        if *order != ServerCommand::Inspect {
-            credentials::permit_use(&connector.database(spec.database(task)), SecretUse::Switch)?;
+        let may_switch = match credentials::permit_use(&connector.database(spec.database(task)), SecretUse::Switch) {
+            Err(error) if !order.is_part_of_a_job(&spec, task) => return Err(error),
+            permitted => permitted.is_ok(),
+        };
+        if matches!(order, ServerCommand::ReadObjects { .. }) {
+            credentials::permit_objects(connector, &spec)?;
         }
         let server = ReplicaSet::new(connector, &servers).choose().await?;
-        cutover::run_command(&server, spec.sink.meta_schema(), order).await
+        cutover::run_command(&server, &spec, order, may_switch).await
     };
     carried_out.await.map_err(|error| error.diagnostic())
 }

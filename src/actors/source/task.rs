@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use peer_flow::byte_channel::{ByteSender, channel};
@@ -167,6 +168,7 @@ async fn publish(
             waits,
             tables_read: *watches.tables_read.borrow(),
             server: watches.server.borrow().clone(),
+            statement_read_us: watches.statement_read_us.load(Ordering::Relaxed),
         });
     }
 }

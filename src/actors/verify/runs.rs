@@ -393,9 +393,8 @@ fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
         let peers = database_peers(&record.job_spec()?, Task::Sink, &view.roster, Candidates::Eligible, &[]);
         peers.ok()?.into_iter().next()
     };
-    Some(record.claim.as_ref()?.owner.clone())
-        .filter(|owner| view.is_live(owner))
-        .or_else(best)
+    let last = record.claim.as_ref().map(|claim| claim.owner.clone());
+    last.filter(|owner| view.is_live(owner)).or_else(best)
 }
 
 /// Whether the comparison reads both sides as they are, without waiting for the job. A job that does not run is compared only to

@@ -185,7 +185,7 @@ impl JobChoice {
             ErrorCode::TargetTriggers => self.ignores_triggers,
             ErrorCode::LockTablesPrivilege => spec.source.endpoint.ignores_binlog,
             // These findings matter only for a job in a cluster, or are handled by `peer copy` itself.
-            ErrorCode::SourceTriggersAndEvents | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
+            ErrorCode::SourcePrograms | ErrorCode::BinlogRetention | ErrorCode::ClockSkew => true,
             _ => false,
         };
         warnings.retain(|check| !is_irrelevant(check.finding.code));

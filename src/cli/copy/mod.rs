@@ -16,9 +16,9 @@ use peer_flow::login::secrets::KnownPassword;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::session::Session;
 use peer_mysql::source::session;
-use peer_replication::cutover::{ItemFilter, ItemPattern};
 use peer_replication::ids::JobName;
 use peer_replication::job::StartPoint;
+use peer_replication::objects::{ItemFilter, ItemPattern};
 use peer_replication::scope::AllowedSchemas;
 use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::stable_hash::hash64;
@@ -76,7 +76,7 @@ pub struct CopyCommand {
     /// Discard the progress of an interrupted copy
     #[arg(long)]
     restart: bool,
-    /// Create views and stored programs even if their definer may have more privileges on the target
+    /// Create programs even if their definer may have more privileges on the target, and accounts that are administrators
     #[arg(long)]
     allow_stronger_definers: bool,
     /// Format of the records for Kafka or standard output

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use peer_mysql::connector::Database;
 use peer_mysql::error::Error;
+use peer_mysql::objects::install::install;
 use peer_mysql::objects::programs::{self, ListedProgram};
-use peer_mysql::objects::{ProgramCopier, listing, sequences};
+use peer_mysql::objects::{listing, read, sequences};
 use peer_mysql::session::Session;
 use peer_mysql::sink::tables::triggers::{Trigger, triggers};
 use peer_mysql::sink::tables::{counters, create};
 use peer_mysql::source::{session, tables};
-use peer_replication::cutover::{ItemKind, ItemName, ItemOutcome, ItemResult};
+use peer_replication::objects::{InstallStage, ItemKind, ItemName, ItemOutcome, ItemResult, ObjectSet};
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -21,7 +23,6 @@ pub(super) struct ObjectCopier<'a> {
     source: Session,
     target: Session,
     scope: &'a mut CopyScope,
-    allows_stronger_definers: bool,
 }
 
 /// Returns the result of a step for the inventory.
@@ -37,19 +38,9 @@ fn result_of(outcome: Result<(), Error>) -> Result<ItemResult, Error> {
 }
 
 impl<'a> ObjectCopier<'a> {
-    pub(super) async fn connect(
-        source: &Database,
-        target: &Database,
-        scope: &'a mut CopyScope,
-        allows_stronger_definers: bool,
-    ) -> Result<Self, Error> {
+    pub(super) async fn connect(source: &Database, target: &Database, scope: &'a mut CopyScope) -> Result<Self, Error> {
         let (source, target) = tokio::try_join!(session::connect(source), Session::connect(target))?;
-        Ok(Self {
-            source,
-            target,
-            scope,
-            allows_stronger_definers,
-        })
+        Ok(Self { source, target, scope })
     }
 
     pub(super) async fn close(self) {
@@ -78,48 +69,38 @@ impl<'a> ObjectCopier<'a> {
         result_of(sequences::copy(&mut self.source, &from, &mut self.target, &to).await)
     }
 
-    /// Copies the accounts, and the programs of these kinds. Accounts come first, because they may be definers. Their grants are run
-    /// again afterwards, because they may name the programs.
+    /// Copies the accounts, and the programs of these kinds.
     pub(super) async fn copy_accounts_and_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
-        self.scope.check_accounts(&mut self.source, &mut self.target).await?;
-        let mut refused = Vec::new();
-        for account in self.scope.pending_accounts() {
-            if account.create(&mut self.target).await?.is_some() {
-                refused.push(account);
-            }
-        }
-        // An account's default roles may not have existed at the first attempt.
-        for account in refused {
-            if let Some(reason) = account.create(&mut self.target).await? {
-                self.scope.inventory.record(&account.item(), Err(reason));
-            }
-        }
-        for account in self.scope.pending_accounts() {
-            account.grant(&mut self.target).await?;
-        }
-        self.copy_programs(kinds).await?;
-        // A role that is dropped is taken from the accounts that have it.
-        while self.drop_incomplete_accounts().await? {}
-        for account in self.scope.pending_accounts() {
-            let result = account.complete(&mut self.target).await?;
-            self.scope.inventory.record(&account.item(), result);
-        }
-        Ok(())
+        let mut objects = self.read_programs(|item| kinds.contains(&item.kind)).await?;
+        objects.accounts = self.scope.pending_accounts().accounts;
+        self.install(&objects).await
     }
 
-    /// Runs the grants of the new accounts, drops the accounts for which one fails, and returns whether there were any.
-    async fn drop_incomplete_accounts(&mut self) -> Result<bool, Error> {
-        let mut has_dropped = false;
-        for account in self.scope.pending_accounts() {
-            if let Some(mut reason) = account.grant(&mut self.target).await? {
-                if let Some(refusal) = account.undo(&mut self.target).await? {
-                    reason += &format!("; drop the incomplete account yourself, because {refusal}");
-                }
-                self.scope.inventory.record(&account.item(), Err(reason));
-                has_dropped = true;
-            }
+    pub(super) async fn copy_triggers(&mut self) -> Result<(), Error> {
+        let objects = self.read_programs(|item| item.kind == ItemKind::Trigger).await?;
+        self.install(&objects).await
+    }
+
+    /// Reads the pending programs that `is_wanted` selects.
+    async fn read_programs(&mut self, is_wanted: impl Fn(&ItemName) -> bool) -> Result<ObjectSet, Error> {
+        let scope = &*self.scope;
+        let is_due = |program: &&ListedProgram| is_wanted(&program.item()) && scope.inventory.is_pending(&program.item());
+        let listed: Vec<&ListedProgram> = scope.programs().filter(is_due).collect();
+        if listed.is_empty() {
+            return Ok(ObjectSet {
+                server: self.source.flavor().server(),
+                ..ObjectSet::default()
+            });
         }
-        Ok(has_dropped)
+        read::listed_programs(&mut self.source, META_SCHEMA_DEFAULT, &scope.schemas, &listed).await
+    }
+
+    async fn install(&mut self, objects: &ObjectSet) -> Result<(), Error> {
+        if !objects.inventory().items().is_empty() {
+            let report = install(&mut self.target, objects, self.scope.plan(InstallStage::Takeover)).await?;
+            self.scope.inventory.merge(&report.inventory);
+        }
+        Ok(())
     }
 
     pub(super) async fn drop_triggers(&mut self, triggers: &[Trigger]) -> Result<(), Error> {
@@ -138,49 +119,16 @@ impl<'a> ObjectCopier<'a> {
             .tables()
             .map(|table| scope.target_table(&table.name.schema, &table.name.table));
         let found = triggers(&mut self.target, &tables.collect::<Vec<_>>()).await?;
-        let mut copier = ProgramCopier::new(&mut self.source, &mut self.target, scope.renamed.as_deref(), false).await?;
-        for trigger in &found {
-            let is_original = |program: &&ListedProgram| {
-                program.item().kind == ItemKind::Trigger
-                    && program.object.name == trigger.name
-                    && scope.target_schema(&program.object.scope) == trigger.table.schema
-            };
-            match scope.programs().find(is_original) {
-                Some(original) if copier.is_copied(original).await? => {}
-                _ => return Ok(Vec::new()),
-            }
+        if found.is_empty() {
+            return Ok(found);
         }
-        Ok(found)
-    }
-
-    /// Creates all triggers if nothing has failed, and otherwise none, because a later run could not write to a table that has one.
-    pub(super) async fn copy_triggers(&mut self) -> Result<(), Error> {
-        if self.scope.inventory.has_failed() {
-            return Ok(());
-        }
-        self.copy_programs(&[ItemKind::Trigger]).await
-    }
-
-    async fn copy_programs(&mut self, kinds: &[ItemKind]) -> Result<(), Error> {
-        let scope = &*self.scope;
-        let is_due =
-            |program: &&ListedProgram| kinds.contains(&program.item().kind) && scope.inventory.is_pending(&program.item());
-        let programs: Vec<&ListedProgram> = scope.programs().filter(is_due).collect();
-        if programs.is_empty() {
-            return Ok(());
-        }
-        let renamed = scope.renamed.as_deref();
-        let mut copier = ProgramCopier::new(&mut self.source, &mut self.target, renamed, self.allows_stronger_definers).await?;
-        let mut results = copier.copy(&programs).await?;
-        if kinds == [ItemKind::Trigger] && results.iter().any(|(_, result)| result.is_err()) {
-            for (trigger, _) in results.extract_if(.., |(_, result)| result.is_ok()) {
-                copier.drop_trigger(&trigger).await?;
-            }
-        }
-        for (item, result) in results {
-            self.scope.inventory.record(&item, result);
-        }
-        Ok(())
+        let originals = self.read_programs(|item| item.kind == ItemKind::Trigger).await?;
+        let report = install(&mut self.target, &originals, self.scope.plan(InstallStage::Check)).await?;
+        let is_copy = |trigger: &Trigger| {
+            let mut verified = report.inventory.with_outcome(ItemOutcome::Verified).map(|item| &item.name);
+            verified.any(|name| name.name == trigger.name && self.scope.target_schema(&name.schema) == trigger.table.schema)
+        };
+        Ok(if found.iter().all(is_copy) { found } else { Vec::new() })
     }
 
     /// Raises the target's `AUTO_INCREMENT` counters and sequences to the source's current values. Nothing may write to the target.

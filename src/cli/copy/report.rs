@@ -1,6 +1,6 @@
 //! The result of `peer copy`, as text and as JSON.
 
-use peer_replication::cutover::{Inventory, InventoryItem, ItemKind, ItemOutcome};
+use peer_replication::objects::{Inventory, InventoryItem, ItemKind, ItemOutcome};
 use peer_replication::verify::{Verdict, VerifyReport};
 use serde_json::{Value, json};
 

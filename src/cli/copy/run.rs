@@ -11,10 +11,10 @@ use peer_mysql::connector::Database;
 use peer_mysql::sink::tables::triggers::Trigger;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_mysql::source::session;
-use peer_replication::cutover::{ItemKind, ItemOutcome, UNLISTED};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::job::advice::{Situation, advise};
+use peer_replication::objects::{ItemKind, ItemOutcome, UNLISTED};
 use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -173,13 +173,13 @@ impl<'a> CopyRun<'a> {
         {
             self.progress.println(&missing.fault.to_string());
         }
-        let accounts = self.scope.pending_accounts();
-        if !accounts.is_empty() {
+        let scripts = &self.scope.account_scripts;
+        if !scripts.is_empty() {
             self.print_message("These accounts are to be created (password hashes are not shown):");
         }
-        accounts
-            .iter()
-            .for_each(|account| self.progress.println(&account.to_string()));
+        for script in scripts {
+            self.progress.println(script);
+        }
     }
 
     /// Waits until the tables are copied, and compares them unless the source is found to be written.
@@ -302,13 +302,11 @@ impl<'a> CopyRun<'a> {
             self.copy_final_objects().await?;
         }
         if !is_following {
-            self.scope
-                .inventory
-                .close(match (self.result.is_source_written, are_tables_equal) {
-                    (true, _) => "the source is still being written",
-                    (false, false) => "left for a run in which all tables are equal",
-                    (false, true) => "triggers are created only when everything else is verified",
-                });
+            self.scope.inventory.close(if self.result.is_source_written {
+                "the source is still being written"
+            } else {
+                "left for a run in which all tables are equal"
+            });
         }
         let inventory = &self.scope.inventory;
         for sentence in [ItemOutcome::Verified, ItemOutcome::Failed]
@@ -442,7 +440,7 @@ impl<'a> CopyRun<'a> {
     /// Returns `None` unless the target is a MySQL server.
     async fn objects(&mut self) -> Result<Option<ObjectCopier<'_>>, CommandError> {
         let Some(target) = &self.ends.target else { return Ok(None) };
-        let connecting = ObjectCopier::connect(&self.ends.source, target, &mut self.scope, self.flags.allow_stronger_definers);
+        let connecting = ObjectCopier::connect(&self.ends.source, target, &mut self.scope);
         connecting.await.map(Some).map_err(CommandError::failed)
     }
 

@@ -3,13 +3,17 @@
 use itertools::Itertools;
 use peer_mysql::error::Error;
 use peer_mysql::grants::Grants;
+use peer_mysql::objects::install::{InstallPlan, install};
 use peer_mysql::objects::listing::{self, ListedTable, Listing};
 use peer_mysql::objects::programs::ListedProgram;
-use peer_mysql::objects::{AccountScript, CopyNeeds, MissingPrivileges, SourceAccounts};
+use peer_mysql::objects::{CopyNeeds, MissingPrivileges, accounts, read};
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
-use peer_replication::cutover::{Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, UNLISTED, has_wildcard};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::objects::{
+    AccountName, InstallStage, Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, ObjectSet, UNLISTED, has_wildcard,
+};
+use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::scope::selection::needs_exact_name;
 use peer_replication::stream::TransactionSet;
 use peer_schema::sql::name::TableName;
@@ -29,7 +33,10 @@ pub(super) struct CopyScope {
     pub renamed: Option<String>,
     pub listing: Listing,
     /// `None` unless accounts are copied.
-    all_accounts: Option<SourceAccounts>,
+    accounts: Option<SourceAccounts>,
+    /// The statements that will create the new accounts, without their password hashes.
+    pub account_scripts: Vec<String>,
+    allows_stronger_definers: bool,
     /// The source's transactions when the copy began.
     pub executed: TransactionSet,
     pub was_written_recently: bool,
@@ -37,6 +44,25 @@ pub(super) struct CopyScope {
     pub missing_privileges: Option<MissingPrivileges>,
     filter: ItemFilter,
     is_whole_server: bool,
+}
+
+/// The source's accounts and roles, except the built-in ones and the one that runs the copy on the target.
+struct SourceAccounts {
+    set: ObjectSet,
+    own: AccountName,
+}
+
+impl SourceAccounts {
+    async fn read(source: &mut Session, own: AccountName) -> Result<Self, Error> {
+        let mut names = accounts::user_defined(source).await?;
+        names.retain(|name| *name != own);
+        let mut set = ObjectSet {
+            server: source.flavor().server(),
+            ..ObjectSet::default()
+        };
+        read::add_accounts(source, &names, &mut set).await?;
+        Ok(Self { set, own })
+    }
 }
 
 impl CopyScope {
@@ -65,19 +91,19 @@ impl CopyScope {
         let schemas: Vec<String> = selected.map(|(item, _)| item.schema.clone()).collect();
         let listing = Listing::read(source, &grants, &schemas).await.map_err(CommandError::failed)?;
         items.extend(listing.items());
-        let mut all_accounts = None;
+        let mut accounts = None;
         match target.as_deref_mut() {
             None => items.retain(|(item, _)| matches!(item.kind, ItemKind::Schema | ItemKind::Table)),
-            Some(_) if flags.users && !grants.has("SELECT", "mysql") => {
-                items.push((ItemName::new(ItemKind::Account, "", UNLISTED), None))
-            }
+            Some(_) if flags.users && !grants.has("SELECT", "mysql") => items.push((ItemName::unlisted_accounts(), None)),
             Some(target) if flags.users => {
-                all_accounts = Some(SourceAccounts::read(source, target).await.map_err(CommandError::failed)?)
+                let own = accounts::current(target).await.map_err(CommandError::failed)?;
+                accounts = Some(SourceAccounts::read(source, own).await.map_err(CommandError::failed)?);
             }
             Some(_) => {}
         }
-        let accounts = all_accounts.iter().flat_map(SourceAccounts::scripts);
-        items.extend(accounts.map(|account| (account.item(), None)));
+        if let Some(accounts) = &accounts {
+            items.extend(accounts.set.inventory().items().iter().map(|item| (item.name.clone(), None)));
+        }
         let inventory = Inventory::new(items, &filter);
         let now: Option<u64> = source.first("SELECT UNIX_TIMESTAMP()").await.map_err(CommandError::failed)?;
         let mut scope = Self {
@@ -85,7 +111,9 @@ impl CopyScope {
             schemas,
             renamed: renamed.map(str::to_owned),
             listing,
-            all_accounts,
+            accounts,
+            account_scripts: Vec::new(),
+            allows_stronger_definers: flags.allow_stronger_definers,
             executed,
             was_written_recently: false,
             missing_privileges: None,
@@ -101,7 +129,7 @@ impl CopyScope {
         scope.check()?;
         scope.record_known_failures(target.as_ref().is_some_and(|target| target.flavor().server().is_mariadb()));
         if let Some(target) = target {
-            scope.check_accounts(source, target).await.map_err(CommandError::failed)?;
+            scope.check_accounts(target).await.map_err(CommandError::failed)?;
         }
         Ok(scope)
     }
@@ -114,11 +142,13 @@ impl CopyScope {
         target: Option<&mut Session>,
     ) -> Result<Option<MissingPrivileges>, Error> {
         let definers = self.programs().filter_map(|program| program.definer.rsplit_once('@'));
+        let accounts = self.pending_accounts().accounts;
+        let granted = accounts.iter().flat_map(|account| account.privileges().granted());
         let needs = CopyNeeds {
             inventory: &self.inventory,
             needs_binlog: flags.follow,
             compares_definers: !flags.allow_stronger_definers,
-            granted: self.pending_accounts().iter().flat_map(AccountScript::privileges).collect(),
+            granted: granted.map(|privilege| privilege.name.clone()).collect(),
             definers: definers.map(|(user, _)| user).collect(),
         };
         needs.missing(source, grants, target, self.renamed.as_deref()).await
@@ -191,23 +221,44 @@ impl CopyScope {
     }
 
     /// Records the accounts that the target already has, and those that it cannot be given.
-    pub(super) async fn check_accounts(&mut self, source: &mut Session, target: &mut Session) -> Result<(), Error> {
-        for account in self.pending_accounts() {
-            let result = match account.check(source, target).await {
-                Err(error) if error.is_missing_privilege() => Some(Err("the target's accounts cannot be read".to_owned())),
-                result => result?,
-            };
-            result
-                .into_iter()
-                .for_each(|result| self.inventory.record(&account.item(), result));
+    async fn check_accounts(&mut self, target: &mut Session) -> Result<(), Error> {
+        let pending = self.pending_accounts();
+        if pending.inventory().items().is_empty() {
+            return Ok(());
         }
+        let report = install(target, &pending, self.plan(InstallStage::Check)).await?;
+        self.inventory.merge(&report.inventory);
+        let server = target.flavor().server();
+        let has_partial_revokes = accounts::has_partial_revokes(target).await?;
+        let new = self.pending_accounts().accounts.into_iter();
+        let translated = new.filter_map(|account| account.translated(pending.server, server).ok());
+        self.account_scripts = translated
+            .map(|account| account.script(server, has_partial_revokes))
+            .collect();
         Ok(())
     }
 
-    pub(super) fn pending_accounts(&self) -> Vec<AccountScript> {
-        let accounts = self.all_accounts.iter().flat_map(SourceAccounts::scripts);
-        let pending = accounts.filter(|account| self.inventory.is_pending(&account.item()));
-        pending.cloned().collect()
+    /// Returns the pending accounts as they were read, and printed, before the copy.
+    pub(super) fn pending_accounts(&self) -> ObjectSet {
+        let mut pending = self
+            .accounts
+            .as_ref()
+            .map(|accounts| accounts.set.clone())
+            .unwrap_or_default();
+        pending.accounts.retain(|account| self.inventory.is_pending(&account.item()));
+        pending.unreadable.retain(|(item, _)| self.inventory.is_pending(item));
+        pending
+    }
+
+    pub(super) fn plan(&self, stage: InstallStage) -> InstallPlan<'_> {
+        InstallPlan {
+            stage,
+            job: None,
+            meta_schema: META_SCHEMA_DEFAULT,
+            allows_stronger_definers: self.allows_stronger_definers,
+            is_permitted: true,
+            renamed: self.renamed.as_deref(),
+        }
     }
 
     /// Returns the target's name for a schema of the source.
@@ -230,8 +281,8 @@ impl CopyScope {
                 return Ok(true);
             }
         }
-        if let Some(known) = &self.all_accounts
-            && known.has_changed(source).await?
+        if let Some(known) = &self.accounts
+            && SourceAccounts::read(source, known.own.clone()).await?.set != known.set
         {
             return Ok(true);
         }

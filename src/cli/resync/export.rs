@@ -23,7 +23,7 @@ use crate::commands::text::plural;
 use crate::telemetry::terminal;
 
 /// Runs the comparison to its end. Only the caller can read the new file.
-pub(super) fn run(client: &Client, mut verify: Verify, path: &Path) -> Result<VerifyView, CommandError> {
+pub(in crate::cli) fn run(client: &Client, mut verify: Verify, path: &Path) -> Result<VerifyView, CommandError> {
     verify.export = Some(rand::random());
     let runtime = command_runtime()?;
     let draft = create_draft(path).map_err(|error| unwritable(path, &error))?;
@@ -40,8 +40,17 @@ pub(super) fn run(client: &Client, mut verify: Verify, path: &Path) -> Result<Ve
         .inspect_err(|_| stop_comparison(client, &verify))
 }
 
+/// Stops the job's running comparison, which an interrupted command may have left behind, and waits until it has ended.
+pub(in crate::cli) fn end_abandoned(client: &Client, verify: &Verify) -> Result<(), CommandError> {
+    while client.run(&verify.poll_command())?.is_running() {
+        drop(client.run(&verify.stop_command()));
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
 /// Creates a file with mode 0600 next to `path`, which must not exist.
-fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
+pub(in crate::cli) fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
     if path.symlink_metadata().is_ok() {
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
     }
@@ -50,7 +59,7 @@ fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
 }
 
 /// Durably renames the draft, unless `path` has been created in the meantime.
-fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
+pub(in crate::cli) fn publish(draft: NamedTempFile, path: &Path) -> io::Result<()> {
     draft.as_file().sync_all()?;
     draft.persist_noclobber(path)?;
     File::open(path.with_file_name("."))?.sync_all()
@@ -126,7 +135,7 @@ fn incomplete(path: &Path, reason: Redactable) -> Diagnostic {
     )
 }
 
-fn unwritable(path: &Path, error: &io::Error) -> CommandError {
+pub(in crate::cli) fn unwritable(path: &Path, error: &io::Error) -> CommandError {
     let object = format!("file `{}`", path.display());
     CommandError::local(
         &object,

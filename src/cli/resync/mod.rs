@@ -1,6 +1,6 @@
 //! The parts of `peer resync` that run in the command line: `--wait` and `--dry-run`.
 
-mod export;
+pub(super) mod export;
 mod report;
 
 use std::collections::BTreeSet;

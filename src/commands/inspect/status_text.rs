@@ -52,6 +52,9 @@ fn render_status(view: &StatusView, width: u16) -> String {
     position(line, &view.position, width);
     view.binlog.iter().for_each(|binlog| write_binlog(line, binlog, width));
     copy(line, &view.copy, width);
+    if let Some(objects) = &view.objects {
+        write_wrapped(line, "objects", objects, width);
+    }
     write_commits(line, view, width);
     if let Some(report) = &view.details.verification {
         write_wrapped(line, "compared", &format_verification(report), width);
@@ -289,6 +292,7 @@ fn owner(endpoint: Option<&str>, peer: Option<&str>) -> String {
 fn lag(view: &StatusView) -> String {
     let lag = view.lag_ms.map_or_else(|| "unknown".to_owned(), duration_ms);
     match view.state {
+        JobPhase::Stopped if view.promotion.is_some() => "none: the target was promoted".to_owned(),
         JobPhase::Stopped if view.switched_to.is_some() => "none: the job was switched".to_owned(),
         _ if view.health.caught_up => format!("{lag}, caught up"),
         JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed | JobPhase::Held if view.lag_ms.is_some() => {

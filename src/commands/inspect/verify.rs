@@ -8,6 +8,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use peer_cluster::access::Role;
+use peer_cluster::cutover::StandbyReport;
 use peer_cluster::job_table::JobRecord;
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
@@ -158,8 +159,20 @@ impl PeerCommand for Verify {
         }
         let asked = runs::ask(peer, &record, order).await;
         let report = asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?;
-        Ok(VerifyView::new(self.job.0, report))
+        Ok(VerifyView {
+            objects: record.job_spec().and_then(|spec| describe_objects(&record, &spec)),
+            ..VerifyView::new(self.job.0, report)
+        })
     }
+}
+
+/// A comparison covers only tables, so it says what is known about the other objects.
+fn describe_objects(record: &JobRecord, spec: &JobSpec) -> Option<String> {
+    let summary = StandbyReport::describe(record, spec)?;
+    Some(match StandbyReport::of_job(record, spec).and_then(|report| report.obstacle) {
+        Some(obstacle) => format!("{summary}. {obstacle}"),
+        None => summary,
+    })
 }
 
 /// Refuses to repair a target whose own changes the job cannot tell from differences. The repair would undo those that have not
@@ -190,6 +203,9 @@ pub struct VerifyView {
     verdict: Verdict,
     /// By `schema.table` on the source.
     table_verdicts: BTreeMap<String, Verdict>,
+    /// What becomes of the views, stored programs and accounts, which the verdict does not cover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    objects: Option<String>,
 }
 
 impl VerifyView {
@@ -204,6 +220,7 @@ impl VerifyView {
             name,
             verdict: report.as_ref().map(Verdict::of_report).unwrap_or_default(),
             table_verdicts,
+            objects: None,
             report,
         }
     }
@@ -314,6 +331,9 @@ impl ResponseText for VerifyView {
                     width,
                 ),
             }
+        }
+        if let Some(objects) = &self.objects {
+            write_wrapped(&mut text, "objects", objects, width);
         }
         if let Some(reason) = &report.reason {
             let words = format!("{reason}; run the same command to continue");

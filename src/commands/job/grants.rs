@@ -3,13 +3,14 @@
 use std::fmt::Write;
 
 use clap::Args;
+use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
 use peer_replication::job::JobSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::JobText;
+use crate::commands::arguments::{AdminLogin, JobText};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -35,30 +36,25 @@ pub struct PrintGrants {
     #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
     #[serde(flatten)]
     pub job: JobOrText,
-    /// Print the additional privileges that `peer switch` needs instead
-    #[arg(long)]
+    /// Print the additional privileges that `peer switch` needs instead; `peer switch JOB --prepare` grants them
+    #[arg(long, conflicts_with = "apply")]
     #[serde(default)]
     pub switch: bool,
     /// Create the accounts with random passwords, and store those as secrets of this machine's peer
     #[arg(long, value_name = "SIDE", num_args = 0..=1, require_equals = true, default_missing_value = "both", value_parser = ["both", "source", "target"])]
     #[serde(skip)]
     pub apply: Option<String>,
-    /// The administrator who runs the statements [default: from ~/.my.cnf, or root]
-    #[arg(long, value_name = "USER", requires = "apply")]
-    #[serde(skip)]
-    pub admin_user: Option<String>,
     /// On MariaDB, also allow row events; they are faster, but the account can then write to every schema
     #[arg(long, requires = "apply")]
     #[serde(skip)]
     pub row_events: bool,
-    /// Also grant what `peer switch --objects` needs
-    #[arg(long, requires_all = ["apply", "switch"])]
+    /// Also let the job create views and routines on the target before a takeover; its account can then act as any other
+    #[arg(long, requires = "apply")]
     #[serde(skip)]
     pub objects: bool,
-    /// Send the administrator's stored password to this server, although it is not a known one; may be repeated
-    #[arg(long, value_name = "HOST:PORT", requires = "apply")]
+    #[command(flatten)]
     #[serde(skip)]
-    pub trust_server: Vec<String>,
+    pub admin: AdminLogin,
 }
 
 impl PeerCommand for PrintGrants {
@@ -175,14 +171,18 @@ fn write_statements(text: &mut String, account: &AccountGrants, need: GrantRequi
     } else {
         ""
     };
-    let comment = if need == GrantRequirement::Always { "" } else { "-- " };
     let mut reason = "";
     for statement in account.statements.iter().filter(|statement| statement.need == need) {
         if statement.reason != reason {
             reason = &statement.reason;
             let _ = writeln!(text, "-- {about_check}{reason}:");
         }
-        let _ = writeln!(text, "{comment}{};", statement.sql);
+        let sql = &statement.sql;
+        let _ = match &statement.servers[..] {
+            [] if need == GrantRequirement::Always => writeln!(text, "{sql};"),
+            [] => writeln!(text, "-- {sql};"),
+            servers => writeln!(text, "-- {sql}; -- only on {}", servers.iter().join(" and ")),
+        };
     }
 }
 

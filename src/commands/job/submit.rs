@@ -364,7 +364,7 @@ pub(super) async fn next_version(peer: &PeerHandle, name: &JobName, change: JobT
     Ok(SubmitView::broadcast(peer, &record, result).await)
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmitView {
     pub name: String,
     pub incarnation: u64,
@@ -388,10 +388,11 @@ pub struct SubmitView {
     pub reverse: Option<Box<SubmitView>>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::AsRefStr)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::AsRefStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum SubmitResult {
+    #[default]
     Accepted,
     /// The job already exists with identical text.
     Unchanged,

@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use itertools::Itertools;
 use peer_cluster::access::Role;
-use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
+use peer_cluster::cutover::{
+    Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, TargetSetting, switch_refused,
+};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_replication::cutover::failback::failback;
 use peer_replication::diagnostic::{Diagnostic, Diagnostics};
@@ -16,10 +18,10 @@ use peer_replication::ids::JobName;
 use peer_replication::job::{StartPoint, Task};
 use serde::{Deserialize, Serialize};
 
-use crate::actors::cutover::readiness;
+use crate::actors::cutover::readiness::{self, SwitchCheck};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
-use crate::commands::arguments::{duration, job_name};
+use crate::commands::arguments::{AdminLogin, duration, job_name};
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -30,15 +32,18 @@ use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
 /// Cut over: move the writes from the source to the target
 ///
 /// Compares both sides, makes the source read-only, waits for its last transaction, starts a failback job and opens the target
-/// for writes. The switch continues if this command or a peer is killed. `peer grants JOB --switch` prints the required
-/// privileges.
+/// for writes. The switch continues if this command or a peer is killed.
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer switch orders --check && peer switch orders")]
+#[command(after_help = "Example: peer switch orders --prepare && peer switch orders")]
 #[serde(default, deny_unknown_fields)]
 pub struct Switch {
     /// Name of the job
     #[arg(value_parser = job_name)]
     job: JobName,
+    /// Grant the privileges and change the target's settings that a switch needs, with an administrator's login; then check
+    #[arg(long, group = "instead", value_name = "SIDE", num_args = 0..=1, require_equals = true, default_missing_value = "both", value_parser = ["both", "source", "target"])]
+    #[serde(skip)]
+    pub prepare: Option<String>,
     /// Only check whether the job can be switched, and what the target lacks
     #[arg(long, group = "instead")]
     check: bool,
@@ -61,11 +66,11 @@ pub struct Switch {
     #[arg(long)]
     objects: bool,
     /// Copy objects even if their definer has more privileges on the target
-    #[arg(long, requires = "objects")]
+    #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     allow_stronger_definers: bool,
     /// Neither copy nor compare the objects that match KIND:SCHEMA.NAME or account:USER@HOST; may be repeated
-    #[arg(long, requires = "objects", value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     exclude: Vec<String>,
     /// Compare only the definitions, not the rows
@@ -82,6 +87,9 @@ pub struct Switch {
     #[arg(long, value_name = "COMMAND")]
     #[serde(skip)]
     exec_after: Option<String>,
+    #[command(flatten)]
+    #[serde(skip)]
+    admin: AdminLogin,
     /// Wait for `proceed` before writes are held
     #[arg(skip)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -121,6 +129,18 @@ impl PeerCommand for Switch {
             Self { abort: true, .. } => Access::write(Role::Operator, job),
             Self { check: true, .. } | Self { dry_run: true, .. } => Access::probe(Role::Admin, job),
             _ => Access::write(Role::Admin, job),
+        }
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        match self.prepare {
+            Some(_) => Err(CommandError::usage(
+                "`switch --prepare`",
+                "it needs an administrator's login, which no peer has",
+                "the command line",
+                "run `peer switch JOB --prepare`",
+            )),
+            None => Ok(()),
         }
     }
 
@@ -177,6 +197,7 @@ impl PeerCommand for Switch {
                 "one switch at a time",
             )),
             None if is_about_running => Err(refuse("the job was never switched", undecided)),
+            Some(last) if last.is_promotion => refuse_after_switch(&record).map(|()| SwitchView::new(&self.job, last)),
             Some(last) if last.phase.is_running() => Err(refuse("a switch is already in progress", "one switch at a time")),
             Some(_) if Cutover::is_retired(&record) => Err(refuse("the job was already switched", "a streaming job")),
             _ => {
@@ -188,6 +209,27 @@ impl PeerCommand for Switch {
 }
 
 impl Switch {
+    pub fn job(&self) -> &JobName {
+        &self.job
+    }
+
+    pub fn has_objects(&self) -> bool {
+        self.objects
+    }
+
+    pub fn admin_login(&self) -> &AdminLogin {
+        &self.admin
+    }
+
+    /// Returns the command that checks a switch with these options.
+    #[must_use]
+    pub fn check_command(&self) -> Self {
+        Self {
+            check: true,
+            ..self.clone()
+        }
+    }
+
     /// Returns the command that polls the progress of the switch with this id.
     #[must_use]
     pub fn poll_command(&self, id: &str) -> Self {
@@ -250,7 +292,11 @@ impl Switch {
             no_failback: self.no_failback,
             has_hook: self.has_hook,
         };
-        let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
+        let SwitchCheck {
+            mut cutover,
+            faults,
+            target_settings,
+        } = readiness::check(peer, &spec, options).await;
         if faults.is_empty() {
             cutover.steps.push(format!("Checked: {} can be switched.", self.job));
             if !self.should_wait() {
@@ -259,10 +305,6 @@ impl Switch {
                      now.",
                     self.job
                 ));
-                if !cutover.existing.is_empty() {
-                    let note = "Not compared: the objects and accounts that the target has. The switch compares them too.";
-                    cutover.steps.push(note.to_owned());
-                }
             }
             cutover
                 .steps
@@ -272,6 +314,7 @@ impl Switch {
             return Ok(SwitchView {
                 phase: None,
                 faults: faults.0,
+                target_settings,
                 ..SwitchView::new(&self.job, cutover)
             });
         }
@@ -280,19 +323,7 @@ impl Switch {
         let record = live_job(peer, &self.job)?;
         refuse_during_switch(&record)?;
         refuse_after_switch(&record)?;
-        cutover.number = Cutover::all(&record)
-            .map(|earlier| earlier.number)
-            .max()
-            .unwrap_or(0)
-            .saturating_add(1);
-        (cutover.incarnation, cutover.instance) = (record.incarnation, record.instance().clone());
-        cutover.id = format!(
-            "{}/{}/{}-{:x}",
-            record.name,
-            record.instance(),
-            cutover.number,
-            rand::random::<u32>()
-        );
+        cutover.assign_to(&record, rand::random());
         change_job(
             peer,
             &self.job,
@@ -315,7 +346,7 @@ fn planned_steps(
         (true, "compare both sides while they are in use".to_owned()),
         (
             options.objects,
-            "compare the objects that the target has, create the others, and test its triggers".to_owned(),
+            "compare the objects that the target has, create the others, and check the triggers".to_owned(),
         ),
         (!options.wait_for_quiet, format!("make {}:{} read-only", source.0, source.1)),
         (
@@ -362,6 +393,9 @@ pub struct SwitchView {
     pub held_ms: Option<u64>,
     /// Why the switch cannot begin, why it failed, or what it is waiting for.
     pub faults: Vec<Diagnostic>,
+    /// The variables that a check has found must be turned on for the target; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub target_settings: Vec<TargetSetting>,
 }
 
 impl SwitchView {
@@ -383,6 +417,7 @@ impl SwitchView {
             steps: cutover.steps,
             held_ms: cutover.held_ms,
             faults: cutover.fault.into_iter().collect(),
+            target_settings: Vec::new(),
         }
     }
 

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 
 use peer_cluster::placement::reach;
 use peer_replication::apply::RowCheck;
+use peer_replication::cutover::failback::can_keep_objects;
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::diagnostic::Diagnostics;
 use peer_replication::job::database::address;
@@ -119,6 +120,7 @@ fn check_job(file: &Entry, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultLi
     check_distinct_servers(file, spec, faults);
     check_reach_rules(file, spec, faults);
     check_sink_support(file, spec, skips_ddl, faults);
+    check_objects(file, spec, faults);
     if let Some(fault) = pair::validate(spec) {
         faults.add_external(file.key_at("sink"), "sink", fault);
     }
@@ -133,6 +135,24 @@ fn check_distinct_servers(file: &Entry, spec: &JobSpec, faults: &mut FaultList) 
         let found = format!("`{}:{}`, which is the source", target.host, target.port);
         let expected = "a server other than the source";
         faults.value_at("sink.host", file.key_at("sink"), &found, expected, "host = \"10.0.0.9\"");
+    }
+}
+
+/// Refuses `objects` for a job on whose target the source's views and stored programs might not work.
+fn check_objects(file: &Entry, spec: &JobSpec, faults: &mut FaultList) {
+    let at = file.key_at("sink");
+    if spec.keeps_objects() && !can_keep_objects(spec) {
+        let found = "`objects = true` in a job that selects, filters, renames or transforms tables, is two-way or only copies";
+        let expected = "a one-way job that replicates whole schemas unchanged";
+        faults.value_at("sink.objects", at, found, expected, "objects = false");
+    } else if spec.keeps_accounts() && !spec.keeps_objects() {
+        faults.value_at(
+            "sink.accounts",
+            at,
+            "`accounts = true` without `objects = true`",
+            "both",
+            "objects = true",
+        );
     }
 }
 

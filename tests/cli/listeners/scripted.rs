@@ -341,7 +341,13 @@ impl ScriptedCluster {
                 let action = if leave.restart { "leave_for_restart" } else { "leave" };
                 CommandResponse::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
             }
-            Command::Wait(_) | Command::Move(_) | Command::Switch(_) | Command::Group(_) | Command::Elect(_) => {
+            Command::Wait(_)
+            | Command::Move(_)
+            | Command::Switch(_)
+            | Command::Group(_)
+            | Command::Elect(_)
+            | Command::Promote(_)
+            | Command::Rejoin(_) => {
                 return Err(CommandError::not_ready("`wait`", "it is not scripted"));
             }
             Command::Alerts(_) | Command::Log(_) | Command::Snapshot(_) => {

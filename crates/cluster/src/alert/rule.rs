@@ -37,13 +37,15 @@ pub enum AlertRule {
     Expiry,
     ClockSkew,
     Test,
-    /// The old source of a switched job is writable, or has been written to.
+    /// The old source of a switched job is writable or has been written to, or that of a promoted job is back.
     OldSource,
+    /// The target of a job with `objects = true` could not take over.
+    Standby,
 }
 
 /// Each rule with its name and default threshold. The thresholds are guesses. They are meant to keep a routine takeover or
 /// restart from raising an alert, and still leave an operator time to act.
-const RULES: [(AlertRule, &str, u64); 14] = [
+const RULES: [(AlertRule, &str, u64); 15] = [
     (AlertRule::Lag, "lag", 5 * MINUTE_MS),
     (AlertRule::Stalled, "stalled", 5 * MINUTE_MS),
     (AlertRule::Failed, "failed", 0),
@@ -58,6 +60,7 @@ const RULES: [(AlertRule, &str, u64); 14] = [
     (AlertRule::ClockSkew, "clock_skew", 5_000),
     (AlertRule::Test, "test", 0),
     (AlertRule::OldSource, "old_source", 0),
+    (AlertRule::Standby, "standby", 5 * MINUTE_MS),
 ];
 
 impl AlertRule {
@@ -85,7 +88,7 @@ impl AlertRule {
         match self {
             Self::Binlog | Self::PeerGone | Self::OldSource => 0,
             Self::Failed | Self::Conflict | Self::Held | Self::Unplaced | Self::Stalled => 1,
-            Self::Verify | Self::Lag => 2,
+            Self::Verify | Self::Lag | Self::Standby => 2,
             Self::Paused | Self::Expiry | Self::ClockSkew | Self::Test => 3,
         }
     }
@@ -103,6 +106,10 @@ impl AlertRule {
             Self::Unplaced => "has no eligible peer to run on".to_owned(),
             Self::Verify => "has rows that differ between source and target, or tables that cannot be compared".to_owned(),
             Self::Binlog => format!("needs binary logs that its source has purged, or may purge within {time}"),
+            Self::Standby => format!("has had a target that could not take over for more than {time}"),
+            Self::OldSource if code == Some(ErrorCode::OldSourceReturned) => {
+                "was promoted, and its old source is back but does not follow the new primary".to_owned()
+            }
             Self::OldSource => "was switched, but its old source is writable or has been written to".to_owned(),
             Self::PeerGone => "is not responding".to_owned(),
             Self::Expiry if matches!(subject, AlertSubject::Token(_)) => format!("expires within {time}"),
@@ -120,6 +127,7 @@ impl AlertRule {
     pub(crate) fn advice(self, subject: &AlertSubject) -> String {
         match (self, subject) {
             (Self::Conflict, job) => format!("Run `peer conflicts {job}`"),
+            (Self::Standby, job) => format!("Run `peer promote {job} --check`"),
             (Self::Verify, job) => format!("Run `peer verify {job}`"),
             (Self::PeerGone, AlertSubject::Peer(name)) => format!("Restart the peer, or run `peer node forget {name}`"),
             (Self::Expiry, AlertSubject::Token(name)) => format!("Replace the token, then run `peer token remove {name}`"),

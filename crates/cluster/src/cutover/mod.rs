@@ -3,7 +3,11 @@
 mod machine;
 #[cfg(test)]
 mod simulation_tests;
+pub(crate) mod standby;
 pub(crate) mod state;
 
 pub use machine::{CutoverStep, StepOutcome};
-pub use state::{Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, switch_refused};
+pub use standby::{OldSource, StandbyReport, old_source_fault};
+pub use state::{
+    Cutover, CutoverAbort, CutoverApproval, CutoverOptions, CutoverPhase, TargetSetting, promotion_refused, switch_refused,
+};

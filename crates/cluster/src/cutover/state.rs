@@ -3,11 +3,12 @@
 //! The register does not decide whether the cut-over commits. That is decided by a row on the source
 //! (docs/algorithms/cutover.md).
 
-use peer_replication::cutover::{CutoverParams, ServerCommand, ServerObject, SourceViolation};
+use peer_replication::cutover::{CutoverParams, ServerCommand, SourceViolation};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName, NodeId};
 use peer_replication::job::JobSpec;
+use peer_replication::objects::{SealKey, ServerObject};
 use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,16 @@ pub struct CutoverOptions {
     pub no_failback: bool,
     /// Whether writes are blocked only after the CLI has run `--exec-before`.
     pub has_hook: bool,
+}
+
+/// A global variable of the target that must be `ON` before a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum TargetSetting {
+    ReadOnly,
+    OfflineMode,
+    LogBinTrustFunctionCreators,
 }
 
 /// Preparing → (Ready →) Holding → Committed → Opened → Done. A cut-over that fails before Holding ends as Refused. One that
@@ -114,16 +125,23 @@ pub struct Cutover {
     pub was_source_writable: bool,
     /// Whether the source is still read-only although the cut-over was aborted, which means that someone else made it read-only.
     pub has_lost_source: bool,
-    /// The objects that must be created on the target.
-    pub missing: Vec<ServerObject>,
-    /// The objects that the target already has, and that must be compared with the source's.
-    pub existing: Vec<ServerObject>,
+    /// Whether this is a promotion, which no peer drives, and which has only the phases `Committed` and `Done`. Its `closed_at` is the
+    /// job's last position.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_promotion: bool,
+    /// Whether accounts are migrated with the other objects.
+    #[serde(default)]
+    pub has_accounts: bool,
+    /// The key of the objects that are stored on the target for this cut-over; `None` if there are none.
+    #[serde(default)]
+    pub objects_key: Option<SealKey>,
+    /// What to tell the operator about the accounts' privileges at the end.
+    #[serde(default)]
+    pub closing_note: String,
     /// The digest of the source's stored programs when the cut-over was checked; empty unless objects are migrated.
     pub source_digest: String,
-    /// Like `source_digest`, for the target once the missing objects are created.
+    /// Like `source_digest`, for the target once the objects are created.
     pub target_digest: String,
-    /// The definers that the objects in `missing` may have, as `user@host`. Their privileges have been compared.
-    pub definers: Vec<String>,
     /// The events that are to run on the target instead of the source.
     pub events: Vec<ServerObject>,
     /// The time just before writes were blocked, in milliseconds since 1970.
@@ -159,13 +177,34 @@ impl Cutover {
         relevant.max_by_key(|cutover| {
             (
                 cutover.phase >= CutoverPhase::Committed,
+                // A promotion may be begun through one peer and finished through another.
+                cutover.is_promotion && cutover.phase == CutoverPhase::Done,
                 cutover.phase.is_running(),
                 cutover.number,
             )
         })
     }
 
-    /// Whether the job was switched, and so never runs again.
+    /// Returns the job's promotion, finished or not.
+    pub fn promotion(record: &JobRecord) -> Option<Self> {
+        Self::current(record).filter(|cutover| cutover.is_promotion && cutover.incarnation == record.incarnation)
+    }
+
+    /// Whether this is the failback job of a promotion, and what only the old source has is not saved yet.
+    pub fn awaits_rejoin(record: &JobRecord) -> bool {
+        record.has_cutover_hold() && Self::current(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed)
+    }
+
+    /// Makes this the next cut-over of a job. `nonce` tells apart two that peers begin at the same time.
+    pub fn assign_to(&mut self, record: &JobRecord, nonce: u32) {
+        let last = Self::all(record).map(|earlier| earlier.number).max();
+        self.number = last.unwrap_or(0).saturating_add(1);
+        self.incarnation = record.incarnation;
+        self.instance = record.instance().clone();
+        self.id = format!("{}/{}/{}-{nonce:x}", record.name, self.instance, self.number);
+    }
+
+    /// Whether the job was switched or promoted, and so never runs again.
     pub fn is_retired(record: &JobRecord) -> bool {
         !record.holds.is_empty() && Self::current(record).is_some_and(|cutover| cutover.phase == CutoverPhase::Done)
     }
@@ -173,7 +212,7 @@ impl Cutover {
     /// Whether the cut-over is committed or being aborted, but cannot finish because it is waiting for a server.
     pub fn is_stuck(&self, record: &JobRecord) -> bool {
         let is_over = self.phase == CutoverPhase::Committed || CutoverAbort::of(record) == Some(CutoverAbort(self.number));
-        self.phase.is_running() && is_over && self.fault.is_some()
+        self.phase.is_running() && is_over && (self.fault.is_some() || self.is_promotion)
     }
 
     /// Returns the record with all stuck cut-overs marked as abandoned. A purge calls this so that they stop retrying.
@@ -260,4 +299,10 @@ impl Register for SourceViolation {
 pub fn switch_refused(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Action>) -> Diagnostic {
     let fix = fix.into().for_job(job);
     Diagnostic::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
+}
+
+/// Returns a fault that explains why a job's target cannot take over, or why its old source cannot rejoin.
+pub fn promotion_refused(job: &JobName, found: impl Into<Redactable>, fix: impl Into<Action>) -> Diagnostic {
+    let fix = fix.into().for_job(job);
+    Diagnostic::new(ErrorCode::PromotionFailed, format!("promotion of job {job}"), found, "", fix)
 }

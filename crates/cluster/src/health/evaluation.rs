@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use peer_replication::cutover::SourceViolation;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::stream::BEHIND_MS;
 use peer_replication::text::wall_time::parse_rfc3339;
@@ -18,6 +17,8 @@ use crate::alert::open_findings::OpenFindings;
 use crate::alert::rule::AlertRule;
 use crate::alert::settings::AlertPolicy;
 use crate::alert::subject::AlertSubject;
+use crate::cutover::standby::{StandbyReport, old_source_fault};
+use crate::cutover::state::{Cutover, CutoverPhase};
 use crate::health::summary::{JobPhase, JobSummary};
 use crate::health::timeline::{JobSample, Timeline};
 use crate::job_table::merge::EffectiveState;
@@ -172,12 +173,15 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
     let is_reading = job.phase.has_started() && !is_failing;
     let purge_in_ms = purge_in_ms(job, &subject, context).filter(|ms| *ms > 0 || !is_reading);
     let alert = context.alerted.get(&subject).copied();
-    let has_warning = purge_in_ms.is_some() || alert.is_some() || (is_failing && job.is_retrying);
+    let has_warning =
+        purge_in_ms.is_some() || alert.is_some() || (is_failing && job.is_retrying) || takeover_obstacle(job).is_some();
+    let is_promoting = Cutover::promotion(job.record).is_some_and(|promotion| promotion.phase == CutoverPhase::Committed);
     JobHealth {
         situation,
-        attention: match SourceViolation::of(job.record) {
-            Some(_) => Attention::Act,
-            None => situation.attention(is_lasting, has_warning),
+        attention: if is_promoting || old_source_fault(job.record).is_some() {
+            Attention::Act
+        } else {
+            situation.attention(is_lasting, has_warning)
         },
         since_ms: match situation {
             JobSituation::Late => timeline.lagging_duration(context.now).map(|time| context.wall_ms_ago(time)),
@@ -192,6 +196,11 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
         judged_lag_ms,
         alert,
     }
+}
+
+/// Returns why the target of a job with `objects = true` could not take over with all its objects.
+pub fn takeover_obstacle(job: &JobSummary<'_>) -> Option<String> {
+    StandbyReport::of_job(job.record, job.spec.as_ref()?)?.obstacle
 }
 
 /// Returns the job's current sample for its timeline.

@@ -339,6 +339,11 @@ impl JobRecord {
         JobId::new(self.name.clone(), self.incarnation)
     }
 
+    /// Whether a cut-over has stopped the job, so that an operator cannot resume it.
+    pub fn has_cutover_hold(&self) -> bool {
+        self.holds.values().any(|hold| hold.is_cutover)
+    }
+
     /// Whether the job exists. The record of a purged job remains as a tombstone.
     pub fn is_alive(&self) -> bool {
         self.incarnation.0 % 2 == 1

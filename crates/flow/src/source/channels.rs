@@ -1,6 +1,8 @@
 //! The channels between a source and the sender of its task.
 
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::{DefinitionProgress, DurablePosition, ErrorReport, PreparedWait, SourcePhase};
@@ -89,4 +91,6 @@ pub struct SourceWatches {
     pub prepared: watch::Sender<TransactionSet>,
     pub tables_read: watch::Sender<Option<DefinitionProgress>>,
     pub server: watch::Sender<Option<String>>,
+    /// See `SourceStatus::statement_read_us`.
+    pub statement_read_us: Arc<AtomicU64>,
 }

@@ -43,7 +43,7 @@ impl ReaderSeries {
                 | ReaderEvent::Acknowledged(_)
                 | ReaderEvent::RowsAt(..)
                 | ReaderEvent::Xid(_)
-                | ReaderEvent::Statement
+                | ReaderEvent::Statement { .. }
                 | ReaderEvent::Held { .. }
                 | ReaderEvent::Release { .. }
                 | ReaderEvent::Prepared { .. }

@@ -184,6 +184,18 @@ impl<'a> LockedDecision<'a> {
         self.apply(self.server.open()).await
     }
 
+    pub(super) fn decision(&self) -> Option<bool> {
+        self.server.decision()
+    }
+
+    pub(super) async fn demote(mut self) -> Result<(), Error> {
+        self.apply(self.server.demote()).await
+    }
+
+    pub(super) async fn rejoin(mut self) -> Result<(), Error> {
+        self.apply(self.server.rejoin(self.terms)).await
+    }
+
     /// Applies changes without binary logging, so that this bookkeeping gets no GTID. Every transaction that the source logs
     /// after writes are blocked is then a real write that the target must receive.
     async fn apply_unlogged(&mut self, changes: Vec<ServerChange>) -> Result<(), Error> {

@@ -1,41 +1,54 @@
-//! The server side of a switch: executes the commands of `peer_replication::cutover::server_command`, each on its own connection.
+//! The server side of switches, promotions and a job's objects: executes the commands of
+//! `peer_replication::cutover::server_command`, each on its own connection.
 
 pub mod closed_source;
 mod decision;
+mod objects;
+pub mod rejoin;
+mod standby;
 mod survey;
+pub mod takeover;
 
 use futures_util::future::BoxFuture;
-use peer_replication::cutover::{ItemFilter, ServerCommand, ServerReply};
-use peer_replication::scope::trial_schema;
+use peer_replication::cutover::{ServerCommand, ServerReply};
+use peer_replication::job::JobSpec;
+use peer_replication::objects::{InstallStage, ItemFilter};
 use peer_replication::stream::PositionForm;
 use peer_schema::quote;
 
 use crate::connector::Database;
 use crate::cutover::decision::LockedDecision;
 use crate::error::Error;
-use crate::objects::{accounts, listing, programs};
+use crate::objects::install::InstallPlan;
+use crate::objects::{listing, programs};
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::store;
-use crate::sink::tables::{counters, create};
+use crate::sink::tables::counters;
 use crate::source::binlog::positions::{self, parse_set};
-use crate::{credentials, grants};
+use crate::{credentials, object_store};
 
-/// Executes one command on the server `database`, which must not be a database group.
+/// Executes one command for a job on the server `database`, which must not be a database group. `may_switch` is false if the login
+/// may be used only for the commands that are part of a job.
 ///
 /// # Errors
 /// The server is unreachable or rejects a statement. The command may then be partly executed, and must be repeated.
 pub fn run_command<'a>(
     database: &'a Database,
-    meta_schema: &'a str,
+    spec: &'a JobSpec,
     order: &'a ServerCommand,
+    may_switch: bool,
 ) -> BoxFuture<'a, Result<ServerReply, Error>> {
     Box::pin(async move {
         let mut session = Session::connect(database).await?;
         credentials::permit_schemas(database, order.schemas())?;
-        if order.is_unconfined() && !session.allowed_schemas().is_unlimited() {
+        let is_unlimited = session.allowed_schemas().is_unlimited();
+        if order.is_unconfined() && !is_unlimited {
             return Err(credentials::forbidden_schema(database, "*"));
+        }
+        if order.job().is_some_and(|job| job.name != spec.name) {
+            return Err(session.unexpected("a command for another job", format!("a command for job {}", spec.name)));
         }
         let flavor = session.flavor();
         session.configure(SessionPurpose::Cutover).await?;
@@ -44,7 +57,7 @@ pub fn run_command<'a>(
             address: (database.host.clone(), database.port),
             ..ServerReply::default()
         };
-        let marked = execute(&mut session, &Meta::new(meta_schema), order, &mut answer).await?;
+        let marked = execute(&mut session, spec, order, may_switch && is_unlimited, &mut answer).await?;
         let sql = format!("SELECT NOT @@GLOBAL.read_only, {}", flavor.global_or_off("offline_mode"));
         (answer.is_writable, answer.is_offline) = session.first(sql).await?.unwrap_or_default();
         let all = positions::executed_in_every_form(&mut session).await?;
@@ -61,10 +74,12 @@ pub fn run_command<'a>(
 /// Executes the command. If it returns a GTID set, the response reports that set instead of the server's current executed set.
 async fn execute(
     session: &mut Session,
-    meta: &Meta,
+    spec: &JobSpec,
     order: &ServerCommand,
+    may_create: bool,
     answer: &mut ServerReply,
 ) -> Result<Option<String>, Error> {
+    let meta = &Meta::new(spec.sink.meta_schema());
     match order {
         ServerCommand::Inspect => {}
         ServerCommand::Survey(schemas) => answer.survey = survey::read(session, schemas).await?,
@@ -75,32 +90,38 @@ async fn execute(
                 counters::raise_once(session, table, *next).await?;
             }
         }
-        ServerCommand::Show(object) => answer.definition = Some(programs::show(session, object).await?),
-        ServerCommand::ShowAccount(account, schemas) => {
-            answer.account = Some(Box::new(accounts::show(session, account, schemas).await?))
+        ServerCommand::ReadObjects { has_accounts } => answer.objects = objects::read(session, spec, *has_accounts).await?,
+        ServerCommand::InstallObjects {
+            job,
+            objects,
+            stage,
+            allows_stronger_definers,
+        } => {
+            let plan = InstallPlan {
+                stage: *stage,
+                job: Some(&spec.name),
+                meta_schema: meta.schema(),
+                allows_stronger_definers: *allows_stronger_definers && *stage != InstallStage::Standby,
+                is_permitted: may_create,
+                renamed: None,
+            };
+            answer.installed = Box::pin(objects::install(session, spec, job, objects, plan)).await?;
         }
-        ServerCommand::ShowPrivileges(definer) => answer.privileges = grants::of_definer(session, definer).await?,
-        ServerCommand::Create(definition) => {
-            // A job creates only the schemas that have tables.
-            create::ensure_schema(session, &definition.object.scope, None).await?;
-            if programs::find(session, &definition.object).await?.is_some() {
-                answer.has_same_definition = programs::is_same(session, meta.schema(), definition).await?;
-            } else {
-                programs::create(session, meta.schema(), definition).await?;
-                answer.has_same_definition = true;
-            }
-        }
-        ServerCommand::Compare(definition) => {
-            answer.has_same_definition = programs::is_same(session, meta.schema(), definition).await?
+        ServerCommand::StoreObjects {
+            job,
+            version,
+            sealed,
+            kept,
+        } => object_store::store(session, meta.schema(), job, (version, sealed), kept).await?,
+        ServerCommand::LoadObjects { job, version } => {
+            answer.sealed = object_store::load(session, meta.schema(), job, version).await?
         }
         ServerCommand::DigestPrograms { schemas, exclude } => {
             let listed = programs::list(session, &format!("IN ({})", quote::text_list(schemas))).await?;
             let filter = ItemFilter::excluding(exclude);
             answer.programs_digest = programs::digest(listed.iter().filter(|program| filter.selects(&program.item(), None)));
         }
-        ServerCommand::CreateAccount(account) => accounts::create(session, account).await?,
-        ServerCommand::TryTrigger(definition) => programs::try_trigger(session, &trial_schema(meta.schema()), definition).await?,
-        ServerCommand::Prepare(terms) => drop(LockedDecision::lock(session, meta, terms).await?),
+        ServerCommand::Prepare(terms) => answer.is_committed = LockedDecision::lock(session, meta, terms).await?.decision(),
         ServerCommand::Hold(terms) => {
             answer.is_committed = LockedDecision::lock(session, meta, terms).await?.block_writes().await?
         }
@@ -115,11 +136,14 @@ async fn execute(
         }
         ServerCommand::Retire(job, instance) => store::retire(session, meta.schema(), job, instance).await?,
         ServerCommand::ReadProgress(job) => {
-            let sql = format!("SELECT gtid_set FROM {}", meta.job_rows("progress", job));
-            return Ok(Some(session.first(sql).await?.unwrap_or_default()));
+            let (position, state) = standby::read(session, meta, job).await?.unzip();
+            answer.standby = state;
+            return Ok(Some(position.unwrap_or_default()));
         }
         ServerCommand::MarkStart(terms) => return LockedDecision::lock(session, meta, terms).await?.mark_start().await,
         ServerCommand::Open(terms) => LockedDecision::lock(session, meta, terms).await?.open().await?,
+        ServerCommand::Demote(terms) => LockedDecision::lock(session, meta, terms).await?.demote().await?,
+        ServerCommand::Rejoin(terms) => LockedDecision::lock(session, meta, terms).await?.rejoin().await?,
     }
     Ok(None)
 }

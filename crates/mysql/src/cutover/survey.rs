@@ -1,9 +1,10 @@
 //! Collects the information that a switch needs about a server: its schema objects, and everything that can write to the server
 //! despite `read_only`.
 
+use peer_replication::cutover::ServerSurvey;
 use peer_replication::cutover::definers::{StoredProgram, unfenced};
-use peer_replication::cutover::{ObjectKind, ServerObject, ServerSurvey};
-use peer_schema::quote::{self, text_list};
+use peer_replication::objects::{AccountName, ItemKind, ObjectKind, ObjectNeed, ServerObject};
+use peer_schema::quote::text_list;
 
 use crate::activity::{self, Process};
 use crate::error::Error;
@@ -12,13 +13,14 @@ use crate::objects::programs::{self, ListedProgram};
 use crate::objects::{accounts, listing};
 use crate::session::Session;
 
-const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
-
 /// Surveys a server for the given schemas. Triggers are listed in firing order.
 pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<ServerSurvey, Error> {
     let grants = Grants::read(session).await?;
     let is_listed = |schema: &String| listing::unlisted(&grants, schema).is_empty();
-    let sees_programs = schemas.iter().all(is_listed) && listing::reads_routines(&grants);
+    let sees_programs = schemas.iter().all(is_listed)
+        && grants
+            .lacking(ObjectNeed::to_read(ItemKind::Function).iter().copied(), "")
+            .is_none();
     let sees_server = ["mysql", "performance_schema"]
         .iter()
         .all(|schema| grants.has("SELECT", schema))
@@ -30,8 +32,8 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
         sees_all: sees_programs && sees_server,
         may_hold: (grants.has_or_super("SYSTEM_VARIABLES_ADMIN") || !flavor.has_variable("super_read_only"))
             && grants.has_or_super("CONNECTION_ADMIN"),
-        may_define: grants.has_or_super("SET_USER_ID") || grants.has_global("SET_ANY_DEFINER"),
-        may_create_accounts: grants.has_global("CREATE USER"),
+        may_define: grants.lacking([ObjectNeed::NameDefiners], "").is_none(),
+        account: grants.account().to_owned(),
         ..ServerSurvey::default()
     };
     let tables = listing::tables(session, schemas).await?;
@@ -41,14 +43,12 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
     let programs = programs::list(session, "NOT IN ('mysql', 'sys')").await?;
     for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
         survey.objects.push(program.object.clone());
-        let defined = survey.definers.entry(program.definer.clone()).or_default();
-        defined.push(program.object.clone());
         survey
             .active
             .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
     }
     if survey.sees_all {
-        survey_accounts(session, schemas, &programs, &grants, &mut survey).await?;
+        survey_accounts(session, schemas, &programs, &mut survey).await?;
         survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
     }
     if survey.sees_all && survey.limited_flavor.is_none() {
@@ -69,70 +69,37 @@ async fn survey_accounts(
     session: &mut Session,
     schemas: &[String],
     programs: &[ListedProgram],
-    grants: &Grants,
     survey: &mut ServerSurvey,
 ) -> Result<(), Error> {
-    let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
-    let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
-    let is_other = |account: &&ServerObject| name(account) != own && !account.name.starts_with("mysql.");
-    let is_among = |accounts: &[ServerObject], definer: &str| accounts.iter().any(|account| name(account) == definer);
+    let own = accounts::current(session).await?;
+    let all = accounts::all(session).await?;
     let privileged = accounts::privileged(session).await?;
-    let system_users = accounts::system_users(session).await?;
+    survey.unrestricted_users = privileged.iter().map(|account| account.user.clone()).collect();
     let stored = programs
         .iter()
         .filter(|program| program.object.kind != ObjectKind::Trigger)
         .map(|program| StoredProgram {
             object: program.object.clone(),
-            is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
+            is_privileged: program.runs_as_definer && privileged.contains(&AccountName::parse(&program.definer)),
             body: program.body.clone(),
         });
     survey.unfenced = unfenced(&stored.collect::<Vec<_>>(), schemas);
-    let own_programs: Vec<_> = programs
-        .iter()
-        .filter(|program| schemas.contains(&program.object.scope))
-        .collect();
-    if !grants.has_global("SYSTEM_USER") {
-        let protected = own_programs
-            .iter()
-            .filter(|program| is_among(&system_users, &program.definer));
-        survey.protected = protected.map(|program| program.object.clone()).collect();
-    }
-    let writers = accounts::with_privileges(session, schemas, WRITES).await?;
-    let writers: Vec<_> = writers
-        .iter()
-        .filter(is_other)
-        .filter(|account| privileged.contains(account))
-        .collect();
+    let mut writers = accounts::with_privileges(session, schemas, accounts::WRITE_COLUMNS).await?;
+    writers.retain(|account| *account != own && all.contains(account) && privileged.contains(account));
     let mut clients = activity::all_processes(session).await?;
     // The user name and the client's host determine the account, so sessions that share both with this one are the job's.
     let own_id = u64::from(session.connection_id());
     let login = |process: &Process| (process.user.clone(), client_host(process).to_owned());
     let own_login = clients.iter().find(|process| process.id == own_id).map(login);
     clients.retain(|process| !process.command.starts_with("Binlog Dump") && Some(login(process)) != own_login);
-    survey.privileged = writers.iter().map(|account| name(account)).collect();
-    survey.connected = writers
-        .iter()
-        .filter(|account| clients.iter().any(|client| may_use(client, account)))
-        .map(|account| name(account))
-        .collect();
-    // An administrator account is copied only if it is the definer of an object. Roles are not copied; instead, each account is
-    // granted the privileges of its roles directly.
-    let all = accounts::list(session, "SELECT user, host FROM mysql.user").await?;
-    let users = accounts::with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?;
-    let roles = accounts::roles(session).await?;
-    let is_user = |account: &ServerObject| {
-        users.contains(account) && ![&privileged, &system_users, &roles].iter().any(|list| list.contains(account))
-    };
-    let is_used =
-        |account: &&ServerObject| is_user(account) || own_programs.iter().any(|program| program.definer == name(account));
-    survey.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
-    survey.objects.extend(all);
-    let sql =
-        "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'AUTHENTICATION' AND PLUGIN_STATUS = 'ACTIVE'";
-    for plugin in session.rows::<String>(sql).await? {
-        let sql = format!("SELECT user, host FROM mysql.user WHERE plugin = {}", quote::text(&plugin));
-        survey.plugins.insert(plugin, accounts::list(session, &sql).await?);
-    }
+    survey.privileged = writers.iter().map(ToString::to_string).collect();
+    let is_connected = |account: &&AccountName| clients.iter().any(|client| may_use(client, account));
+    survey.connected = writers.iter().filter(is_connected).map(ToString::to_string).collect();
+    let own_programs = programs.iter().filter(|program| schemas.contains(&program.object.scope));
+    let definers: Vec<&str> = own_programs.map(|program| program.definer.as_str()).collect();
+    let used = accounts::of_applications(session, schemas, &definers).await?;
+    survey.active.extend(used.iter().map(ServerObject::from));
+    survey.objects.extend(all.iter().map(ServerObject::from));
     Ok(())
 }
 
@@ -141,9 +108,9 @@ fn client_host(process: &Process) -> &str {
 }
 
 /// Whether a session may be logged in as this account. Only a local client can use an account for the local host.
-fn may_use(client: &Process, account: &ServerObject) -> bool {
+fn may_use(client: &Process, account: &AccountName) -> bool {
     let is_local = |host: &str| ["localhost", "127.0.0.1", "::1"].contains(&host);
-    client.user == account.name && (!is_local(&account.scope) || is_local(client_host(client)))
+    client.user == account.user && (!is_local(&account.host) || is_local(client_host(client)))
 }
 
 /// Returns whether a transaction is writing to these schemas. If metadata lock instrumentation is unavailable, any

@@ -9,7 +9,6 @@ use itertools::Itertools;
 use peer_replication::diagnostic::Action;
 use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::definition::{DdlSession, Family, IndexKind, ServerVersion, SqlCollation, sql_mode};
-use peer_schema::quote;
 use peer_schema::sql::token::ParseMode;
 use peer_schema::sql::versioned_comment;
 use peer_schema::table::{Column, ColumnKind, TableSchema};
@@ -134,7 +133,7 @@ impl Flavor {
     }
 
     /// Whether `SET PERSIST` exists.
-    pub(crate) fn can_persist(self) -> bool {
+    pub fn can_persist(self) -> bool {
         self.has_variable("persisted_globals_load")
     }
 
@@ -216,25 +215,6 @@ impl Flavor {
             "CONNECTION_ADMIN" if self.server.is_mariadb() => Some("READ_ONLY ADMIN"),
             "CONNECTION_ADMIN" | "SYSTEM_VARIABLES_ADMIN" | "SET_USER_ID" => Some("SUPER"),
             _ => Some(name),
-        }
-    }
-
-    /// Returns the privileges with which an account can name any other as a definer, even one that is missing or an administrator.
-    pub fn definer_privileges(self) -> &'static [&'static str] {
-        match self.server.family {
-            Family::MariaDb => &["SET USER"],
-            Family::MySql if self.is_mysql_5_7() => &["SUPER"],
-            Family::MySql if self.server.number < 80_200 => &["SET_USER_ID", "SYSTEM_USER"],
-            Family::MySql => &["SET_ANY_DEFINER", "ALLOW_NONEXISTENT_DEFINER", "SYSTEM_USER"],
-        }
-    }
-
-    /// Returns the SQL name of an account or role in `mysql.user`. MariaDB's roles have no host.
-    pub(crate) fn grantee(self, user: &str, host: &str) -> String {
-        if self.server.is_mariadb() && host.is_empty() {
-            quote::identifier(user)
-        } else {
-            format!("{}@{}", quote::identifier(user), quote::identifier(host))
         }
     }
 

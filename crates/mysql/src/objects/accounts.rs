@@ -1,69 +1,98 @@
-//! Finds the accounts that can write despite `read_only`, and copies an application's account with its privileges on the job's
-//! schemas.
+//! Lists and reads a server's accounts and their privileges. The session's account needs `SELECT` on the `mysql` schema.
 
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_replication::check::schema_pattern;
-use peer_replication::cutover::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
+use peer_replication::objects::{Account, AccountName, GrantLine, GrantObject, PrivilegeSet};
 use peer_schema::quote;
 
 use crate::error::Error;
+use crate::objects::programs::Lookup;
 use crate::session::Session;
 
-/// The privileges that do not extend beyond a schema. A switch copies only these.
-pub(super) const SCHEMA_PRIVILEGES: [&str; 18] = [
-    "SELECT",
-    "INSERT",
-    "UPDATE",
-    "DELETE",
-    "CREATE",
-    "DROP",
-    "REFERENCES",
-    "INDEX",
-    "ALTER",
-    "CREATE TEMPORARY TABLES",
-    "LOCK TABLES",
-    "EXECUTE",
-    "CREATE VIEW",
-    "SHOW VIEW",
-    "CREATE ROUTINE",
-    "ALTER ROUTINE",
-    "EVENT",
-    "TRIGGER",
-];
+/// The accounts that a server uses internally. Nobody logs in with them.
+const INTERNAL_USERS: [&str; 4] = ["mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys"];
+/// The administrators that servers, their packages and hosting services create for themselves.
+const BUILT_IN_ADMINISTRATORS: [&str; 4] = ["root", "mysql", "debian-sys-maint", "rdsadmin"];
+const READ_SETTINGS: &str = "SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */";
+/// The columns of `mysql.user` and `mysql.db` for the privileges that change rows.
+pub(crate) const WRITE_COLUMNS: &str = "Insert_priv, Update_priv, Delete_priv";
 
-pub(crate) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
-    let account = |(name, scope)| ServerObject {
-        kind: ObjectKind::User,
-        scope,
-        name,
-        table: None,
-    };
-    Ok(session
-        .rows::<(String, String)>(sql)
-        .await?
-        .into_iter()
-        .map(account)
-        .collect())
+/// The privileges with which a definer's programs run.
+#[derive(Clone)]
+pub(crate) struct Definer {
+    pub exists: bool,
+    pub privileges: PrivilegeSet,
+}
+
+async fn list(session: &mut Session, sql: &str) -> Result<Vec<AccountName>, Error> {
+    let rows = session.rows::<(String, String)>(sql).await?;
+    Ok(rows.into_iter().map(|(user, host)| AccountName { user, host }).collect())
+}
+
+pub async fn current(session: &mut Session) -> Result<AccountName, Error> {
+    let name: Option<String> = session.first("SELECT CURRENT_USER()").await?;
+    Ok(AccountName::parse(&name.unwrap_or_default()))
+}
+
+pub async fn has_partial_revokes(session: &mut Session) -> Result<bool, Error> {
+    let sql = "SELECT FALSE /*!80016 OR @@GLOBAL.partial_revokes */";
+    Ok(session.first(sql).await? == Some(true))
+}
+
+/// Returns all accounts and roles except the server's internal ones.
+pub(crate) async fn all(session: &mut Session) -> Result<Vec<AccountName>, Error> {
+    let mut names = list(session, "SELECT user, host FROM mysql.user ORDER BY 1, 2").await?;
+    names.retain(|name| !INTERNAL_USERS.contains(&name.user.as_str()));
+    Ok(names)
+}
+
+/// Returns the accounts and roles that did not come with the server.
+pub async fn user_defined(session: &mut Session) -> Result<Vec<AccountName>, Error> {
+    let mut names = all(session).await?;
+    names.retain(|name| !BUILT_IN_ADMINISTRATORS.contains(&name.user.as_str()));
+    Ok(names)
+}
+
+/// Returns the accounts that have privileges on these schemas, and these definers (`user@host`). Administrators, roles and the
+/// session's own account are included only as definers.
+pub(crate) async fn of_applications(
+    session: &mut Session,
+    schemas: &[String],
+    definers: &[&str],
+) -> Result<Vec<AccountName>, Error> {
+    let mut others = privileged(session).await?;
+    others.push(current(session).await?);
+    let held = session.flavor().held_roles();
+    let roles = format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)");
+    others.extend(list(session, &roles).await?);
+    if session.flavor().has_dynamic_privileges() {
+        others.extend(
+            grantees(
+                session,
+                "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
+            )
+            .await?,
+        );
+    }
+    let users = with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITE_COLUMNS}")).await?;
+    let definers: BTreeSet<AccountName> = definers.iter().map(|definer| AccountName::parse(definer)).collect();
+    let is_mariadb = session.flavor().server().is_mariadb();
+    let is_user = |name: &AccountName| users.contains(name) && !others.contains(name) && !(is_mariadb && name.host.is_empty());
+    let mut names = all(session).await?;
+    names.retain(|name| is_user(name) || definers.contains(name));
+    Ok(names)
 }
 
 /// Returns the accounts that the query `holders` selects, plus every account that has been granted one of them as a role.
-async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<ServerObject>, Error> {
+async fn grantees(session: &mut Session, holders: &str) -> Result<Vec<AccountName>, Error> {
     let held = session.flavor().held_roles();
     let sql = format!("SELECT DISTINCT user, host FROM ({held}) held WHERE (role_user, role_host) IN ({holders})");
     list(session, &sql).await
 }
 
-/// Returns the accounts that are granted to others as roles.
-pub(crate) async fn roles(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
-    let held = session.flavor().held_roles();
-    let sql = format!("SELECT DISTINCT role_user, role_host FROM ({held}) held WHERE (role_user, role_host) <> (user, host)");
-    list(session, &sql).await
-}
-
 /// Returns the accounts that `read_only` does not stop.
-pub(crate) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn privileged(session: &mut Session) -> Result<Vec<AccountName>, Error> {
     let mut holders = "SELECT user, host FROM mysql.user WHERE Super_priv = 'Y'".to_owned();
     if session.flavor().has_dynamic_privileges() {
         holders += " UNION SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN'";
@@ -71,22 +100,9 @@ pub(crate) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject
     grantees(session, &holders).await
 }
 
-pub(crate) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
-    if session.flavor().has_dynamic_privileges() {
-        let holders = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
-        grantees(session, holders).await
-    } else {
-        Ok(Vec::new())
-    }
-}
-
 /// Returns the accounts that have any of the privileges in `columns`, according to `mysql.user` or `mysql.db`. Also returns the
 /// accounts that have privileges on individual objects in `schemas`.
-pub(crate) async fn with_privileges(
-    session: &mut Session,
-    schemas: &[String],
-    columns: &str,
-) -> Result<Vec<ServerObject>, Error> {
+pub(crate) async fn with_privileges(session: &mut Session, schemas: &[String], columns: &str) -> Result<Vec<AccountName>, Error> {
     let patterns: String = schemas
         .iter()
         .flat_map(|schema| [quote::text(schema), " LIKE db OR ".to_owned()])
@@ -99,182 +115,120 @@ pub(crate) async fn with_privileges(
     grantees(session, &holders).await
 }
 
-pub(crate) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
-    type Columns = (String, Vec<u8>, String, String, String, String, bool, bool, u32);
-    let is_it = format!(
-        "(user, host) = ({}, {})",
-        quote::text(&account.name),
-        quote::text(&account.scope)
-    );
+fn row_value(name: &AccountName) -> String {
+    format!("({}, {})", quote::text(&name.user), quote::text(&name.host))
+}
+
+/// # Errors
+/// The account lacks `SELECT` on the `mysql` schema, or the connection is gone.
+pub(crate) async fn read(session: &mut Session, name: &AccountName) -> Result<Lookup<Account>, Error> {
+    session.execute(READ_SETTINGS).await?;
     let sql = format!(
-        "SELECT plugin, CAST(IFNULL(authentication_string, '') AS BINARY), ssl_type, ssl_cipher, x509_issuer, x509_subject, account_locked = 'Y', \
-         password_expired = 'Y', max_user_connections FROM mysql.user WHERE {is_it}"
+        "SELECT FALSE /*!80014 OR JSON_EXTRACT(User_attributes, '$.additional_password') IS NOT NULL */ \
+         FROM mysql.user WHERE (user, host) = {}",
+        row_value(name)
     );
-    let row = session.first::<Columns>(sql).await?;
-    let (plugin, authentication, tls, cipher, issuer, subject, is_locked, is_expired, connections_max) =
-        row.ok_or_else(|| session.unexpected(format!("no {account}"), "the account that was listed"))?;
-    let mut grants = BTreeSet::new();
+    let Some(has_secondary_password) = session.first(sql).await? else {
+        return Ok(Lookup::Missing);
+    };
+    let server = session.flavor().server();
+    let quoted = name.quoted(server);
+    let create: Option<String> = if server.is_mariadb() && name.host.is_empty() {
+        None
+    } else {
+        Some(session.first(format!("SHOW CREATE USER {quoted}")).await?.unwrap_or_default())
+    };
+    let lines = session.rows::<String>(format!("SHOW GRANTS FOR {quoted}")).await?;
+    let has_partial_revokes = has_partial_revokes(session).await?;
+    let Some(mut account) = Account::parse(name.clone(), create.as_deref(), &lines, has_partial_revokes) else {
+        let reason = "it has an option that is not supported, such as a second authentication factor";
+        return Ok(Lookup::Unreadable(reason.to_owned()));
+    };
+    account.has_secondary_password = has_secondary_password;
     let held = session.flavor().held_roles();
-    let sql = format!("SELECT role_user, role_host FROM ({held}) held WHERE {is_it}");
-    for holder in list(session, &sql).await? {
-        for schema in schemas {
-            grants.extend(grants_of(session, &holder, schema).await?);
-        }
-    }
-    let mut roles = Vec::new();
-    if session.flavor().has_dynamic_privileges() {
-        let sql = format!(
-            "SELECT CONCAT(from_user, '@', from_host), @@activate_all_roles_on_login OR (from_user, from_host) IN \
-             (SELECT default_role_user, default_role_host FROM mysql.default_roles WHERE {is_it}) \
-             FROM (SELECT to_user AS user, to_host AS host, from_user, from_host FROM mysql.role_edges) edges WHERE {is_it}"
-        );
-        roles = session.rows::<(String, bool)>(sql).await?;
-    }
-    let account = account.clone();
-    let tls_details = [cipher, issuer, subject];
-    let grants = grants.into_iter().collect::<Vec<_>>();
-    Ok(AccountDefinition {
-        account,
-        plugin,
-        authentication,
-        tls,
-        tls_details,
-        is_locked,
-        is_expired,
-        connections_max,
-        grants,
-        roles: roles.into_iter().collect(),
-    })
-}
-
-/// Returns an account's grants on a schema. Global privileges are included, unless a partial revoke names the schema.
-async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -> Result<Vec<SchemaGrant>, Error> {
-    let user = quote::text(&holder.name);
-    let host = quote::text(&holder.scope);
-    let name = quote::text(schema);
-    let grantee = format!("GRANTEE = {}", quote::text(&format!("'{}'@'{}'", holder.name, holder.scope)));
-    let of_objects = format!("{grantee} AND TABLE_SCHEMA = {name}");
-    let is_revoked = if session.flavor().has_dynamic_privileges() {
-        format!(
-            "EXISTS (SELECT 1 FROM mysql.user WHERE (user, host) = ({user}, {host}) \
-             AND JSON_CONTAINS(User_attributes->'$.Restrictions[*].Database', JSON_QUOTE({name})))"
-        )
-    } else {
-        "FALSE".to_owned()
-    };
-    let queries = [
-        format!(
-            "SELECT PRIVILEGE_TYPE, NULL, NULL, NULL FROM information_schema.USER_PRIVILEGES WHERE {grantee} AND NOT {is_revoked}"
-        ),
-        format!(
-            "SELECT PRIVILEGE_TYPE, NULL, NULL, NULL FROM information_schema.SCHEMA_PRIVILEGES WHERE {grantee} AND CAST({name} AS BINARY) LIKE TABLE_SCHEMA"
-        ),
-        format!("SELECT PRIVILEGE_TYPE, 'TABLE', TABLE_NAME, NULL FROM information_schema.TABLE_PRIVILEGES WHERE {of_objects}"),
-        format!(
-            "SELECT PRIVILEGE_TYPE, 'TABLE', TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_PRIVILEGES WHERE {of_objects}"
-        ),
-        format!(
-            "SELECT 'EXECUTE', Routine_type, Routine_name, NULL FROM mysql.procs_priv WHERE (user, host, db) = ({user}, {host}, {name}) \
-             AND FIND_IN_SET('Execute', Proc_priv)"
-        ),
-    ];
-    let mut grants = Vec::new();
-    for sql in queries {
-        for (privilege, kind, object, column) in session
-            .rows::<(String, Option<String>, Option<String>, Option<String>)>(sql)
-            .await?
-        {
-            let schema = schema.to_owned();
-            let object = kind.zip(object);
-            grants.extend(SCHEMA_PRIVILEGES.contains(&privilege.as_str()).then_some(SchemaGrant {
-                schema,
-                object,
-                column,
-                privilege,
-            }));
-        }
-    }
-    Ok(grants)
-}
-
-/// Creates an account unless it exists. If a grant fails, the account is dropped again.
-pub(crate) async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
-    const EXISTS: Option<u16> = Some(1396);
-    if list(session, "SELECT user, host FROM mysql.user")
-        .await?
-        .contains(&definition.account)
-    {
-        return Ok(());
-    }
-    let account = format!(
-        "{}@{}",
-        quote::identifier(&definition.account.name),
-        quote::identifier(&definition.account.scope)
+    let roles = format!(
+        "SELECT DISTINCT role_user, role_host, 1 FROM ({held}) held WHERE (user, host) = {0} AND (role_user, role_host) <> {0}",
+        row_value(name)
     );
-    let mut statements = vec![format!("CREATE USER {account} {}", attributes(definition))];
-    for grant in &definition.grants {
-        statements.push(grant_statement(grant, &account).ok_or_else(|| {
-            session.unexpected(
-                "an unknown privilege",
-                "a schema-level \
-                privilege",
-            )
-        })?);
-    }
-    // Send all statements in one packet, so that killing this peer cannot leave an account without its grants.
-    let created = session.execute(statements.join(";\n")).await;
-    if created
-        .as_ref()
-        .is_err_and(|error| !error.is_connection_gone() && error.server_code() != EXISTS)
-    {
-        session.execute(format!("DROP USER IF EXISTS {account}")).await?;
-    }
-    created.map(drop)
+    account.role_privileges = privileges_of(session, &roles).await?;
+    account.namesake_privileges = privileges_of(session, &namesakes(name)).await?;
+    Ok(Lookup::Found(Box::new(account)))
 }
 
-fn attributes(account: &AccountDefinition) -> String {
-    // `quote::text` cannot be used here, because it may produce a hex literal and the `REQUIRE` clauses take only plain strings.
-    let literal = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
-    let details = ["CIPHER", "ISSUER", "SUBJECT"]
-        .into_iter()
-        .zip(&account.tls_details)
-        .filter(|(_, value)| !value.is_empty());
-    let tls = match account.tls.as_str() {
-        "" => "NONE".to_owned(),
-        "ANY" => "SSL".to_owned(),
-        "X509" => "X509".to_owned(),
-        _ => details
-            .map(|(clause, value)| format!("{clause} {}", literal(value)))
-            .join(" AND "),
-    };
-    let hash = if account.authentication.is_empty() {
-        String::new()
-    } else {
-        format!(" AS {}", quote::hex(&account.authentication))
-    };
+fn namesakes(name: &AccountName) -> String {
     format!(
-        "IDENTIFIED WITH {}{hash} REQUIRE {tls} WITH MAX_USER_CONNECTIONS {}{}{}",
-        quote::identifier(&account.plugin),
-        account.connections_max,
-        if account.is_expired { " PASSWORD EXPIRE" } else { "" },
-        if account.is_locked { " ACCOUNT LOCK" } else { "" }
+        "SELECT user, host, 0 FROM mysql.user WHERE user = {}",
+        quote::text(&name.user)
     )
 }
 
-/// Returns the `GRANT` statement for a grant; `None` if that kind of grant is not copied.
-fn grant_statement(grant: &SchemaGrant, account: &str) -> Option<String> {
-    let privilege = SCHEMA_PRIVILEGES.iter().find(|known| **known == grant.privilege)?;
-    let column = grant
-        .column
-        .as_ref()
-        .map(|column| format!(" ({})", quote::identifier(column)))
-        .unwrap_or_default();
-    let object = match &grant.object {
-        None => format!("{}.*", quote::identifier(&schema_pattern(&grant.schema))),
-        Some((kind, name)) => {
-            let kind = ["TABLE", "FUNCTION", "PROCEDURE"].into_iter().find(|known| known == kind)?;
-            format!("{kind} {}", quote::qualified(&grant.schema, name))
-        }
+/// Returns the privileges that a new account would get from the server's existing roles, and from accounts with its user name.
+pub(crate) async fn inherited_by(session: &mut Session, account: &Account) -> Result<PrivilegeSet, Error> {
+    let mut privileges = of_roles(session, account).await?;
+    privileges.union(&privileges_of(session, &namesakes(account.name())).await?);
+    Ok(privileges)
+}
+
+/// Returns the privileges that the account's roles have on this server.
+pub(crate) async fn of_roles(session: &mut Session, account: &Account) -> Result<PrivilegeSet, Error> {
+    let held = session.flavor().held_roles();
+    let roles = account
+        .roles()
+        .map(|role| format!("(user, host) = {} OR ", row_value(role)))
+        .join("");
+    let sql = format!("SELECT DISTINCT role_user, role_host, 1 FROM ({held}) held WHERE {roles}FALSE");
+    privileges_of(session, &sql).await
+}
+
+/// Returns `None` if the session's account may not read the privileges.
+pub(crate) async fn definer(session: &mut Session, name: &AccountName) -> Result<Option<Definer>, Error> {
+    let user = quote::text(&name.user);
+    let host = format!("LOWER({})", quote::text(&name.host));
+    // Every account has the privileges of MariaDB's role PUBLIC. It also has the schema and object privileges of its own and the
+    // anonymous user name at any host pattern that matches.
+    let is_holder = format!("(user, LOWER(host)) IN (({user}, {host}), ('PUBLIC', ''))");
+    // A host is a pattern, a network such as 10.0.0.0/255.0.0.0 or 10.0.0.0/8, or empty for any host.
+    let suffix = "SUBSTRING_INDEX(host, '/', -1)";
+    let mask = format!("IF({suffix} LIKE '%.%', INET_ATON({suffix}), ~0 << (32 - {suffix}))");
+    let is_in_network =
+        format!("host LIKE '%/%' AND (INET_ATON({host}) ^ INET_ATON(SUBSTRING_INDEX(host, '/', 1))) & {mask} = 0");
+    let matches_host = format!("({host} LIKE LOWER(host) OR host = '' OR {is_in_network})");
+    let holders = format!(
+        "SELECT DISTINCT role_user, role_host, {is_holder} FROM ({}) held \
+         WHERE {is_holder} OR user IN ({user}, '') AND {matches_host} AND (user, host) = (role_user, role_host)",
+        session.flavor().held_roles()
+    );
+    let read = async {
+        let sql = format!("SELECT 1 FROM mysql.user WHERE (user, LOWER(host)) = ({user}, {host})");
+        let exists = session.exists(sql).await?;
+        let privileges = privileges_of(session, &holders).await?;
+        Ok::<_, Error>(Definer { exists, privileges })
     };
-    Some(format!("GRANT {privilege}{column} ON {object} TO {account}"))
+    match read.await {
+        Err(error) if error.is_connection_gone() => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+/// Reads the privileges of the accounts that `sql` selects as user, host, and whether their global privileges count.
+async fn privileges_of(session: &mut Session, sql: &str) -> Result<PrivilegeSet, Error> {
+    session.execute("SET SESSION sql_mode = ''").await?;
+    let has_partial_revokes = has_partial_revokes(session).await?;
+    let mut all = PrivilegeSet::default();
+    for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
+        let sql = format!(
+            "SHOW GRANTS FOR {}",
+            AccountName { user, host }.quoted(session.flavor().server())
+        );
+        let mut own = PrivilegeSet::default();
+        for line in session.rows::<String>(sql).await? {
+            let Some((line, _)) = GrantLine::parse(&line) else {
+                return Err(session.unexpected("another kind of statement", "the output of SHOW GRANTS"));
+            };
+            own.add(&line, has_partial_revokes);
+        }
+        own.retain(|privilege| is_holder || privilege.object != GrantObject::Global);
+        all.union(&own);
+    }
+    Ok(all)
 }

@@ -1,6 +1,6 @@
 //! Lists the contents of schemas. A server silently omits what an account may not see, so the listing also says what may be missing.
 
-use peer_replication::cutover::{ItemKind, ItemName, UNLISTED};
+use peer_replication::objects::{ItemKind, ItemName, ObjectNeed, UNLISTED};
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -111,25 +111,17 @@ pub async fn counters(session: &mut Session, schemas: &[String]) -> Result<Vec<(
     Ok(tables.filter_map(|table| Some((table.name, table.counter?))).collect())
 }
 
-/// Whether the account may read the definitions of other accounts' routines.
-pub(crate) fn reads_routines(grants: &Grants) -> bool {
-    if grants.flavor().has_dynamic_privileges() {
-        grants.has_global("SHOW_ROUTINE") || grants.has_global("SELECT")
-    } else {
-        grants.has_on_table("SELECT", &TableName::new("mysql", "proc"))
-    }
-}
-
 /// Returns the kinds of object in a schema that the account cannot see completely.
 pub(crate) fn unlisted(grants: &Grants, schema: &str) -> Vec<ItemName> {
     let may = |privilege: &str| grants.has(privilege, schema);
-    let sees_routines = reads_routines(grants) || ["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"].into_iter().any(may);
+    let meets = |kind| grants.lacking(ObjectNeed::to_read(kind).iter().copied(), schema).is_none();
+    let sees_routines = meets(ItemKind::Function) || ["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"].into_iter().any(may);
     let kinds = [
         (ItemKind::Table, may("SELECT")),
         (ItemKind::Function, sees_routines),
         (ItemKind::Procedure, sees_routines),
-        (ItemKind::Trigger, may("TRIGGER")),
-        (ItemKind::Event, may("EVENT")),
+        (ItemKind::Trigger, meets(ItemKind::Trigger)),
+        (ItemKind::Event, meets(ItemKind::Event)),
     ];
     let hidden = kinds.into_iter().filter(|(_, is_visible)| !is_visible);
     hidden.map(|(kind, _)| ItemName::new(kind, schema, UNLISTED)).collect()

@@ -1,15 +1,14 @@
-//! Everything on a server that a job does not replicate: views, stored programs, sequences, counters and accounts. Used by both
-//! `peer copy` and `peer switch --objects`.
+//! Everything on a server other than tables: views, stored programs, sequences, counters and accounts (docs/algorithms/objects.md).
+//!
+//! `read` turns a source's objects into an `ObjectSet`, and `install` makes a target match one. `peer copy` calls them directly. Jobs,
+//! switches and promotions call them through `cutover`.
 
-mod account_copy;
-pub(crate) mod accounts;
-mod copied;
+pub mod accounts;
+pub mod install;
 pub mod listing;
 mod privileges;
-mod program_copy;
 pub mod programs;
+pub mod read;
 pub mod sequences;
 
-pub use account_copy::{AccountScript, SourceAccounts};
 pub use privileges::{CopyNeeds, MissingPrivileges};
-pub use program_copy::ProgramCopier;

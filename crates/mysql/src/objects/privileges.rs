@@ -4,25 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools;
 use peer_replication::check::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
-use peer_replication::cutover::{Inventory, ItemKind, UNLISTED};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use peer_replication::objects::{ALL_PRIVILEGES, Inventory, ItemKind, ObjectNeed, SCHEMA_PRIVILEGES, UNLISTED};
 use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
 use crate::grants::Grants;
-use crate::objects::accounts::SCHEMA_PRIVILEGES;
-use crate::objects::listing::reads_routines;
 use crate::session::Session;
 use crate::source::binlog::prepared_search::is_xa_used;
-
-const PROGRAM_KINDS: [ItemKind; 5] = [
-    ItemKind::View,
-    ItemKind::Function,
-    ItemKind::Procedure,
-    ItemKind::Trigger,
-    ItemKind::Event,
-];
 
 /// The checks of a job that report missing privileges, each with those privileges.
 const SOURCE_CHECKS: [(ErrorCode, &[&str]); 4] = [
@@ -92,11 +82,9 @@ impl<'a> MissingGrants<'a> {
         }
     }
 
-    fn for_reading_routines(&mut self) {
-        match self.grants.flavor().has_dynamic_privileges() {
-            _ if reads_routines(self.grants) => {}
-            true => self.global("SHOW_ROUTINE"),
-            false => self.on_schema(&["SELECT"], "mysql"),
+    fn for_objects(&mut self, needs: impl IntoIterator<Item = ObjectNeed>, schema: &str) {
+        for (privilege, scope) in self.grants.missing_for(needs, schema) {
+            self.by_scope.entry(scope).or_default().push(privilege);
         }
     }
 
@@ -131,7 +119,7 @@ impl CopyNeeds<'_> {
     }
 
     fn reads_accounts(&self) -> bool {
-        self.has(&[ItemKind::Account]) || self.compares_definers && self.has(&PROGRAM_KINDS)
+        self.has(&[ItemKind::Account]) || self.compares_definers && self.has(&ObjectNeed::PROGRAM_KINDS)
     }
 
     /// Returns `None` if the accounts lack nothing. `target` is `None` unless it is a MySQL server, and `renamed` is its schema if
@@ -209,18 +197,15 @@ impl CopyNeeds<'_> {
                 ItemKind::Schema if item.schema == UNLISTED => missing.global("SHOW DATABASES"),
                 ItemKind::Table if grants.has_on_table("SELECT", &TableName::new(&item.schema, &item.name)) => {}
                 ItemKind::Table => missing.on_schema(&["SELECT"], &item.schema),
-                ItemKind::View => missing.on_schema(&["SHOW VIEW"], &item.schema),
-                ItemKind::Trigger => missing.on_schema(&["TRIGGER"], &item.schema),
-                ItemKind::Event => missing.on_schema(&["EVENT"], &item.schema),
-                ItemKind::Function | ItemKind::Procedure => missing.for_reading_routines(),
-                _ => {}
+                ItemKind::Package => {}
+                kind => missing.for_objects(ObjectNeed::to_read(kind).iter().copied(), &item.schema),
             }
             if item.kind == ItemKind::Table && item.name == UNLISTED {
-                missing.on_schema(&["SHOW VIEW"], &item.schema);
+                missing.for_objects(ObjectNeed::to_read(ItemKind::View).iter().copied(), &item.schema);
             }
         }
         if self.reads_accounts() {
-            missing.on_schema(&["SELECT"], "mysql");
+            missing.for_objects([ObjectNeed::ReadAccounts], "");
         }
         missing
     }
@@ -238,34 +223,29 @@ impl CopyNeeds<'_> {
         }
         let selected = self.inventory.selected().filter(|item| item.schema != UNLISTED);
         for item in selected.unique_by(|item| (item.kind as u8, &item.schema, item.name == UNLISTED)) {
-            let privileges = match item.kind {
-                ItemKind::Table if item.name == UNLISTED => [&for_tables[..], &["TRIGGER", "CREATE VIEW", "SHOW VIEW"]].concat(),
-                ItemKind::Table | ItemKind::Sequence => [&for_tables[..], &["TRIGGER"]].concat(),
-                ItemKind::Schema => vec!["CREATE"],
-                ItemKind::View => vec!["CREATE VIEW", "SHOW VIEW"],
-                ItemKind::Function | ItemKind::Procedure => vec!["CREATE ROUTINE", "EXECUTE"],
-                ItemKind::Event => vec!["EVENT"],
-                _ => Vec::new(),
-            };
-            missing.on_schema(&privileges, renamed.unwrap_or(&item.schema));
+            let schema = renamed.unwrap_or(&item.schema);
+            match item.kind {
+                ItemKind::Table | ItemKind::Sequence => missing.on_schema(&[&for_tables[..], &["TRIGGER"]].concat(), schema),
+                ItemKind::Schema => missing.on_schema(&["CREATE"], schema),
+                ItemKind::Package => {}
+                kind => missing.for_objects(ObjectNeed::to_create(kind), schema),
+            }
+            if item.kind == ItemKind::Table && item.name == UNLISTED {
+                missing.for_objects(ObjectNeed::to_create(ItemKind::View), schema);
+            }
         }
         if self.reads_accounts() {
-            missing.on_schema(&["SELECT"], "mysql");
+            missing.for_objects([ObjectNeed::ReadAccounts], "");
         }
         if self.has(&[ItemKind::Account]) {
-            ["CREATE USER", "GRANT OPTION"]
-                .into_iter()
-                .for_each(|privilege| missing.global(privilege));
+            missing.global("GRANT OPTION");
         }
         for privilege in &self.granted {
             match privilege.as_str() {
-                "USAGE" | "PROXY" => {}
-                "ALL PRIVILEGES" => SCHEMA_PRIVILEGES.into_iter().for_each(|privilege| missing.global(privilege)),
+                "PROXY" => {}
+                ALL_PRIVILEGES => SCHEMA_PRIVILEGES.into_iter().for_each(|privilege| missing.global(privilege)),
                 privilege => missing.global(privilege),
             }
-        }
-        if self.has(&[ItemKind::Function, ItemKind::Procedure]) {
-            missing.for_reading_routines();
         }
         let sql =
             "SELECT @@GLOBAL.log_bin AND NOT @@GLOBAL.log_bin_trust_function_creators, SUBSTRING_INDEX(CURRENT_USER(), '@', 1)";
@@ -275,8 +255,7 @@ impl CopyNeeds<'_> {
         }
         let may_have_others = self.inventory.selected().any(|item| item.name == UNLISTED);
         if may_have_others || self.definers.iter().any(|definer| *definer != own) {
-            let privileges = grants.flavor().definer_privileges();
-            privileges.iter().for_each(|privilege| missing.global(privilege));
+            missing.for_objects([ObjectNeed::NameDefiners], "");
         }
         Ok(missing)
     }

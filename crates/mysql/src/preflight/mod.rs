@@ -195,7 +195,7 @@ async fn source_details(
 ) -> Result<(), Error> {
     let tables = &found.chosen;
     if spec.sink.executes_ddl() {
-        findings.extend(source_tables::check_programs(session, tables, grants).await?);
+        findings.extend(source_tables::check_programs(session, spec, tables, grants).await?);
         findings.push(source_tables::check_parents(found));
         findings.push(source_tables::check_directories(found));
     }

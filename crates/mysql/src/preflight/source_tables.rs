@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer_replication::check::TableFacts;
 use peer_replication::check::finding::Check;
+use peer_replication::cutover::failback::can_keep_objects;
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Severity, Side};
 use peer_replication::job::JobSpec;
+use peer_replication::objects::{ItemKind, ObjectNeed, ObjectSelector};
 use peer_replication::scope::{SelectedTable, map_of};
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
@@ -325,16 +327,20 @@ pub(super) fn schema_list(tables: &[TableName]) -> Option<String> {
     (!quoted.is_empty()).then(|| quoted.join(", "))
 }
 
-/// Reports the source's triggers and events. They are not replicated, but their effects arrive as row changes.
+/// Reports the views and stored programs that the job leaves behind. The rows that they write are replicated in any case.
 pub(super) async fn check_programs(
     session: &mut Session,
+    spec: &JobSpec,
     tables: &[TableName],
     grants: &Grants,
 ) -> Result<Vec<Diagnostic>, Error> {
-    let check = Check::new(ErrorCode::SourceTriggersAndEvents, "triggers and events of the source");
+    let check = Check::new(ErrorCode::SourcePrograms, "views and stored programs of the source");
     let Some(schemas) = schema_list(tables) else {
         return Ok(Vec::new());
     };
+    if spec.keeps_objects() {
+        return Ok(vec![check_object_privileges(check, spec, tables, grants)]);
+    }
     let sql = format!(
         "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA IN ({schemas})"
     );
@@ -349,7 +355,15 @@ pub(super) async fn check_programs(
     let sql = format!("SELECT EVENT_SCHEMA, EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA IN ({schemas})");
     let events = session.rows::<(String, String)>(sql).await?;
     let events = events.iter().map(|(schema, name)| format!("event {schema}.{name}"));
-    let found: Vec<String> = triggers.chain(events).collect();
+    let sql = format!(
+        "SELECT 'view', TABLE_SCHEMA, TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA IN ({schemas}) \
+         UNION ALL SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA IN ({schemas})"
+    );
+    let others = session.rows::<(String, String, String)>(sql).await?;
+    let selector = ObjectSelector::new(spec);
+    let others = others.iter().filter(|(_, schema, _)| selector.has_whole_schema(schema));
+    let others = others.map(|(kind, schema, name)| format!("{kind} {schema}.{name}"));
+    let found: Vec<String> = triggers.chain(events).chain(others).collect();
     if found.is_empty() {
         return Ok(vec![match grants.missing_grants(&["TRIGGER", "EVENT"], tables) {
             None => check.ok("none"),
@@ -364,10 +378,37 @@ pub(super) async fn check_programs(
     }
     Ok(vec![check.warn(
         list(&found),
-        "no triggers or events, because the job does not create them on the target (it does replicate the rows that they write)",
-        "save their definitions (SHOW CREATE TRIGGER, SHOW CREATE EVENT), so that you can create them when the target becomes \
-         the primary",
+        "no views or stored programs, because the job does not create them on the target (it does replicate the rows that they write)",
+        if can_keep_objects(spec) {
+            Action::edit_job("set objects = true under [sink]")
+        } else {
+            "save their definitions with SHOW CREATE, so that you can create them when the target becomes the primary".into()
+        },
     )])
+}
+
+fn check_object_privileges(check: Check<'_>, spec: &JobSpec, tables: &[TableName], grants: &Grants) -> Diagnostic {
+    let accounts = spec.keeps_accounts().then_some(ItemKind::Account);
+    let needs = ObjectNeed::PROGRAM_KINDS
+        .into_iter()
+        .chain(accounts)
+        .flat_map(ObjectNeed::to_read);
+    let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+    let missing = schemas
+        .iter()
+        .flat_map(|schema| grants.missing_for(needs.clone().copied(), schema));
+    let missing: BTreeSet<(&str, String)> = missing.collect();
+    if missing.is_empty() {
+        return check.ok("the job keeps them on the target");
+    }
+    check.warn(
+        "the account may not read all of them, so the target could not take over",
+        "the privileges for objects = true",
+        missing
+            .iter()
+            .map(|(privilege, scope)| grant(privilege, scope, grants))
+            .collect::<Action>(),
+    )
 }
 
 /// Reports foreign keys whose parent table is not in the job, and so is not updated on the target.

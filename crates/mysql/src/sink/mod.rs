@@ -8,7 +8,7 @@ mod applier;
 mod committed_progress;
 mod committer;
 pub(crate) mod conflicts;
-mod ddl;
+pub(crate) mod ddl;
 mod interface;
 mod lock_waits;
 mod owner;

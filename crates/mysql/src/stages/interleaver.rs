@@ -269,7 +269,7 @@ impl Interleaver {
             ReaderEvent::Held { .. } | ReaderEvent::Release { .. } => {
                 Err(out_of_order("rows of an XA transaction before its end"))
             }
-            ReaderEvent::Statement => Err(out_of_order("a statement that was only observed")),
+            ReaderEvent::Statement { .. } => Err(out_of_order("a statement that was only observed")),
             ReaderEvent::Commit { position } => self.commit(position, None, out),
             ReaderEvent::Resolved { position, prepared } => self.commit(position, Some(prepared), out),
             ReaderEvent::Prepared { position, xid } => {

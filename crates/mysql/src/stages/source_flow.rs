@@ -397,6 +397,7 @@ impl SourceStages<'_> {
         let entries = Subscription::open(dumps, start.source_uuid.clone(), from.clone(), interest, replay).await?;
         let reader = BinlogReader::new(entries, scope);
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
+        let reader = reader.signaling_statements(Arc::clone(&self.watches.statement_read_us));
         Ok(reader.for_sink(&self.spec.sink))
     }
 }

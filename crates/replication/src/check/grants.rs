@@ -8,6 +8,7 @@ use std::fmt;
 use itertools::Itertools;
 use peer_schema::sql::name::quoted;
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 
 use crate::cutover::failback::failback;
 use crate::diagnostic::Diagnostic;
@@ -16,8 +17,9 @@ use crate::job::database::{DatabaseSpec, address};
 use crate::job::kafka::commands::acl_commands;
 use crate::job::kafka::sink::KafkaSink;
 use crate::job::spec::{JobSpec, MysqlSink, SinkSpec, StartPoint};
+use crate::objects::{ItemKind, ObjectNeed, PrivilegeLevel, SCHEMA_PRIVILEGES, ServerClass, schema_pattern};
 use crate::scope::pattern::NamePattern;
-use crate::scope::protected_schemas::{shadow_schema, trial_schema};
+use crate::scope::protected_schemas::shadow_schema;
 use crate::scope::rule::TableRule;
 use crate::scope::selection::{SYSTEM_SCHEMAS, rules_of};
 
@@ -47,7 +49,8 @@ pub enum GrantRequirement {
     Unconfined,
     /// Lets the job send row events, which MariaDB applies without checking any table privilege.
     RowEvents,
-    /// Needed only by `peer switch --objects`.
+    /// Lets the account create objects with any definer. Needed by `peer switch --objects`, and to create a job's views and routines
+    /// before a takeover.
     Objects,
     /// Needed only if the statement's stated reason applies.
     Sometimes,
@@ -61,6 +64,15 @@ pub struct GrantStatement {
     pub sql: String,
     pub need: GrantRequirement,
     pub reason: String,
+    /// The servers that the statement is for; empty if it is for all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<ServerClass>,
+}
+
+impl GrantStatement {
+    pub fn is_for(&self, server: ServerClass) -> bool {
+        self.servers.is_empty() || self.servers.contains(&server)
+    }
 }
 
 /// The account for one of the two databases.
@@ -92,43 +104,56 @@ impl JobGrants {
         }
     }
 
-    /// Returns the additional grants that `peer switch` needs. In the failback job, the two accounts swap roles.
-    pub fn for_switch(spec: &JobSpec) -> Self {
-        use GrantRequirement::Always;
-        let Self { mut source, mut target } = Self::new(&failback(spec, StartPoint::Now));
-        let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().flat_map(target_scopes));
-        for account in [&mut source, &mut target] {
+    /// Returns the additional grants with which the two accounts can swap roles in the failback job.
+    pub fn for_failback(spec: &JobSpec) -> Self {
+        let mut back = Self::new(&failback(spec, StartPoint::Now));
+        for account in [&mut back.source, &mut back.target] {
             account.statements.drain(..2);
-            account
-                .statements
-                .retain(|statement| !matches!(statement.need, GrantRequirement::Sometimes | GrantRequirement::CheckOnly));
+            let is_needed = |need| {
+                matches!(
+                    need,
+                    GrantRequirement::Always | GrantRequirement::Unconfined | GrantRequirement::RowEvents
+                )
+            };
+            account.statements.retain(|statement| is_needed(statement.need));
             for statement in &mut account.statements {
                 statement.reason.insert_str(0, "failback: ");
             }
-            let reason = "sets read_only, and writes while read_only is ON; not needed with --wait-for-quiet";
-            account.grant(
-                Always,
-                "USAGE /*!80000 , SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN */ /*M! , READ_ONLY ADMIN */",
-                EVERYTHING,
-                reason,
-            );
-            account.grant(
-                GrantRequirement::Sometimes,
-                "SUPER",
-                EVERYTHING,
-                "only on MySQL 5.7, where no lesser privilege can set read_only",
-            );
+        }
+        back.target.grant_despite_read_only();
+        Self {
+            source: back.target,
+            target: back.source,
+        }
+    }
+
+    /// Returns the additional grants that `peer switch` needs.
+    pub fn for_switch(spec: &JobSpec) -> Self {
+        use GrantRequirement::{Always, Objects};
+        let mut grants = Self::for_failback(spec);
+        grants.target.grant_despite_read_only();
+        let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().flat_map(target_scopes));
+        for account in [&mut grants.source, &mut grants.target] {
+            let reason = "sets read_only; not needed with --wait-for-quiet";
+            account.grant(Always, "USAGE /*!80000 , SYSTEM_VARIABLES_ADMIN */", EVERYTHING, reason);
             let reason = "finds accounts, routines, events and open transactions that could write despite read_only";
             account.grant(Always, "PROCESS, EVENT /*!80020 , SHOW_ROUTINE */", EVERYTHING, reason);
             for scope in ["mysql.*", "performance_schema.*"] {
                 account.grant(Always, "SELECT", scope, reason);
             }
-            account.grant_for_objects(&schemas, &GrantScope::Schema(trial_schema(spec.sink.meta_schema())));
+            account.grant_to_create_programs(&schemas);
+            let reason = "only for --objects: creates accounts, and grants them their privileges on these schemas";
+            account.grant_needs(Objects, ObjectNeed::to_create(ItemKind::Account), &schemas, reason);
+            for scope in &schemas {
+                account.grant(
+                    Objects,
+                    &format!("{}, GRANT OPTION", SCHEMA_PRIVILEGES.join(", ")),
+                    scope,
+                    reason,
+                );
+            }
         }
-        Self {
-            source: target,
-            target: source,
-        }
+        grants
     }
 }
 
@@ -166,9 +191,26 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
         EVERYTHING,
         reason,
     );
-    for scope in &schemas {
-        let reason = "lists triggers and events, which are not replicated";
-        account.grant(CheckOnly, "TRIGGER, EVENT", scope, reason);
+    if spec.keeps_objects() {
+        let needs = ObjectNeed::PROGRAM_KINDS.into_iter().flat_map(ObjectNeed::to_read).copied();
+        account.grant_needs(Always, needs, &schemas, "reads views, routines, triggers and events");
+    } else {
+        for scope in &schemas {
+            let reason = "lists triggers and events, which are not replicated";
+            account.grant(CheckOnly, "TRIGGER, EVENT", scope, reason);
+        }
+    }
+    if spec.keeps_accounts() {
+        let needs = ObjectNeed::to_read(ItemKind::Account).iter().copied();
+        account.grant_needs(Always, needs, &schemas, "reads accounts, with their password hashes");
+    } else if spec.keeps_objects() {
+        let reason = "only for --objects: compares the privileges of definers, and lets the account read password hashes";
+        account.grant_needs(
+            GrantRequirement::Objects,
+            [ObjectNeed::ReadAccounts].into_iter(),
+            &schemas,
+            reason,
+        );
     }
     let reason = "finds long-running transactions, which slow down a copy";
     account.grant(CheckOnly, "PROCESS", EVERYTHING, reason);
@@ -181,6 +223,7 @@ fn kafka_target(sink: &KafkaSink) -> AccountGrants {
         sql,
         need: GrantRequirement::Sometimes,
         reason: "in a shell, if the Kafka cluster has ACLs".to_owned(),
+        servers: Vec::new(),
     };
     AccountGrants {
         address: address(&sink.endpoint),
@@ -211,6 +254,9 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     account.grant(Always, "USAGE /*!80018 , REPLICATION_APPLIER */", EVERYTHING, reason);
     let reason = "only on MariaDB, with --row-events: writes rows as row events, and lets the account write to every schema";
     account.grant(RowEvents, "USAGE /*M! , BINLOG REPLAY */", EVERYTHING, reason);
+    if sink.objects {
+        account.grant_to_create_programs(&scopes(rules.iter().flat_map(target_scopes)));
+    }
     if sink.reverse_job.is_some() {
         account.grant(
             Always,
@@ -254,6 +300,7 @@ impl AccountGrants {
             reason: format!(
                 "replace {PASSWORD} with the job's password in quotes; this changes the password of an existing account"
             ),
+            servers: Vec::new(),
         };
         let set_password = GrantStatement {
             sql: format!("ALTER USER {account} IDENTIFIED BY {PASSWORD} ACCOUNT UNLOCK"),
@@ -267,10 +314,23 @@ impl AccountGrants {
     }
 
     fn grant(&mut self, need: GrantRequirement, privileges: &str, scope: impl fmt::Display, reason: &str) {
+        self.grant_on(ServerClass::VARIANTS, need, privileges, scope, reason);
+    }
+
+    fn grant_on(
+        &mut self,
+        servers: &[ServerClass],
+        need: GrantRequirement,
+        privileges: &str,
+        scope: impl fmt::Display,
+        reason: &str,
+    ) {
+        let is_for_all = servers == ServerClass::VARIANTS;
         self.statements.push(GrantStatement {
             sql: format!("GRANT {privileges} ON {scope} TO {}", self.account),
             need,
             reason: reason.to_owned(),
+            servers: if is_for_all { Vec::new() } else { servers.to_vec() },
         });
     }
 
@@ -289,45 +349,74 @@ impl AccountGrants {
     ///
     /// # Errors
     /// The job needs a grant that would include a system schema.
-    pub fn to_apply(&self, optional: &[GrantRequirement]) -> Result<Vec<String>, Diagnostic> {
-        let mut applied = Vec::new();
-        // The other statements would create the account and replace its password.
-        for GrantStatement { sql, need, .. } in self.statements.iter().filter(|statement| statement.sql.starts_with("GRANT ")) {
-            match need {
-                GrantRequirement::Always => applied.push(sql.clone()),
-                _ if optional.contains(need) => applied.push(sql.clone()),
-                GrantRequirement::RowEvents
-                | GrantRequirement::Objects
-                | GrantRequirement::Sometimes
-                | GrantRequirement::CheckOnly => {}
-                GrantRequirement::Unconfined => {
-                    return Err(Diagnostic::new(
-                        ErrorCode::GrantOnSystemSchema,
-                        format!("account {} on {}", self.account, self.address),
-                        format!("the job's patterns need `{sql}`, which includes a system schema"),
-                        "grants on user schemas only",
-                        NARROW_PATTERN_FIX,
-                    ));
-                }
-            }
+    pub fn to_apply(&self, optional: &[GrantRequirement]) -> Result<Vec<GrantStatement>, Diagnostic> {
+        if let Some(unconfined) = self.statements.iter().find(|own| own.need == GrantRequirement::Unconfined) {
+            return Err(Diagnostic::new(
+                ErrorCode::GrantOnSystemSchema,
+                format!("account {} on {}", self.account, self.address),
+                format!("the job's patterns need `{}`, which includes a system schema", unconfined.sql),
+                "grants on user schemas only",
+                NARROW_PATTERN_FIX,
+            ));
         }
-        Ok(applied)
+        // The other statements would create the account and replace its password.
+        let grants = self.statements.iter().filter(|statement| statement.sql.starts_with("GRANT "));
+        let applied = grants.filter(|statement| statement.need == GrantRequirement::Always || optional.contains(&statement.need));
+        Ok(applied.cloned().collect())
     }
 
-    fn grant_for_objects(&mut self, schemas: &[GrantScope], trial_schema: &GrantScope) {
-        use GrantRequirement::Objects;
-        let reason = "only for --objects: creates views, routines, triggers, events and accounts, and grants those accounts their \
-            privileges on these schemas";
-        for scope in schemas {
-            let privileges = "CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES, \
-                GRANT OPTION";
-            self.grant(Objects, privileges, scope, reason);
+    fn grant_despite_read_only(&mut self) {
+        let reason = "writes while read_only is ON; not needed with --wait-for-quiet";
+        let privileges = "USAGE /*!80000 , CONNECTION_ADMIN */ /*M! , READ_ONLY ADMIN */";
+        self.grant(GrantRequirement::Always, privileges, EVERYTHING, reason);
+        self.grant_on(&[ServerClass::MySql57], GrantRequirement::Always, "SUPER", EVERYTHING, reason);
+    }
+
+    fn grant_to_create_programs(&mut self, schemas: &[GrantScope]) {
+        let needs = ObjectNeed::PROGRAM_KINDS.into_iter().flat_map(ObjectNeed::to_create);
+        let needs = needs.chain([ObjectNeed::NameDefiners, ObjectNeed::ReadAccounts]);
+        let reason =
+            "only for --objects: creates views and stored programs with their definers, so the account can act as any other";
+        self.grant_needs(GrantRequirement::Objects, needs, schemas, reason);
+    }
+
+    fn grant_needs(
+        &mut self,
+        need: GrantRequirement,
+        needs: impl Iterator<Item = ObjectNeed>,
+        schemas: &[GrantScope],
+        reason: &str,
+    ) {
+        let mut on_schemas = Vec::new();
+        for object_need in needs.unique() {
+            let by_class = ServerClass::VARIANTS
+                .iter()
+                .map(|class| (object_need.privileges(*class), *class));
+            for (privileges, level) in by_class.clone().map(|(grant, _)| grant).unique_by(|(names, _)| names.clone()) {
+                let servers: Vec<_> = by_class
+                    .clone()
+                    .filter(|((names, _), _)| *names == privileges)
+                    .map(|(_, class)| class)
+                    .collect();
+                let scope = match level {
+                    PrivilegeLevel::Schema => {
+                        on_schemas.extend(privileges);
+                        continue;
+                    }
+                    PrivilegeLevel::Global => EVERYTHING,
+                    PrivilegeLevel::GrantTables => "mysql.*",
+                    PrivilegeLevel::RoutineTable => "mysql.proc",
+                };
+                self.grant_on(&servers, need, &privileges.join(", "), scope, reason);
+            }
         }
-        self.grant(Objects, "CREATE, DROP, TRIGGER", trial_schema, reason);
-        let privileges = "CREATE USER /*!80016 , SYSTEM_USER */ /*!80200 , SET_ANY_DEFINER, ALLOW_NONEXISTENT_DEFINER */";
-        self.grant(Objects, privileges, EVERYTHING, reason);
-        let reason = "only for --objects, on MySQL 8.0 and 8.1: preserves the objects' definers";
-        self.grant(GrantRequirement::Sometimes, "SET_USER_ID", EVERYTHING, reason);
+        for scope in schemas.iter().filter(|_| !on_schemas.is_empty()) {
+            if need == GrantRequirement::Always {
+                self.require(&on_schemas.join(", "), scope, reason);
+            } else {
+                self.grant(need, &on_schemas.join(", "), scope, reason);
+            }
+        }
     }
 
     pub fn with_password(&self, password: &str) -> Vec<GrantStatement> {
@@ -408,11 +497,6 @@ fn schema_scopes(schema: &NamePattern) -> Vec<GrantScope> {
     } else {
         vec![GrantScope::Prefix(literal_prefix(expression).to_owned())]
     }
-}
-
-/// Escapes a schema name for `GRANT`, where `_` and `%` are wildcards that would also match other schemas.
-pub fn schema_pattern(schema: &str) -> String {
-    schema.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%")
 }
 
 /// Returns the literal prefix shared by all names that match the regular expression.
@@ -521,7 +605,10 @@ mod tests {
         job.tables = vec![TableName::new("shop", "orders")];
         let JobGrants { source, target } = JobGrants::new(&job);
         let applied = [source.to_apply(&[]).unwrap(), target.to_apply(&[]).unwrap()].concat();
-        let global: Vec<&str> = applied.iter().filter_map(|sql| Some(sql.split_once(" ON *.* ")?.0)).collect();
+        let global: Vec<&str> = applied
+            .iter()
+            .filter_map(|grant| Some(grant.sql.split_once(" ON *.* ")?.0))
+            .collect();
         let safe = [
             "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
             "GRANT USAGE /*M! , SLAVE MONITOR */",

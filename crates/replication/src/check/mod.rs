@@ -13,7 +13,7 @@ mod table_plan;
 pub use connections::{ConnectionBudget, Shortage};
 pub use grants::{
     AccountGrants, BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, GrantRequirement, GrantScope, GrantStatement, JobGrants,
-    NARROW_PATTERN_FIX, ROW_PRIVILEGES, literal_prefix, pattern_scopes, schema_pattern,
+    NARROW_PATTERN_FIX, ROW_PRIVILEGES, literal_prefix, pattern_scopes,
 };
 pub use guard_context::GuardContext;
 pub use log_coverage::{LogSettings, SchemaFilter};

@@ -180,6 +180,34 @@ impl CutoverServer {
         }
         plan.changes
     }
+
+    /// Returns the changes that close the old source of a promotion. There are none once it has rejoined, because a peer that has
+    /// missed a later switch would otherwise close a server that is the primary again.
+    pub fn demote(self) -> Vec<ServerChange> {
+        let mut plan = Plan::new(self);
+        if !self.row.is_settled && self.access.mode == WriteMode::Open {
+            plan.persist(WriteAccess {
+                mode: WriteMode::SuperReadOnly,
+                ..self.access
+            });
+        }
+        plan.changes
+    }
+
+    /// Returns the changes that leave the old source of a promotion to the failback job.
+    pub fn rejoin(self, terms: &CutoverParams) -> Vec<ServerChange> {
+        let mut plan = Plan::new(self);
+        plan.persist(WriteAccess {
+            mode: WriteMode::ReadOnly,
+            is_offline: self.access.is_offline || terms.uses_offline_mode,
+        });
+        plan.changes.push(ServerChange::EnableEvents(false));
+        plan.save(|row| {
+            row.is_committed = Some(true);
+            row.is_settled = true;
+        });
+        plan.changes
+    }
 }
 
 struct Plan {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cutover::server_command::{ObjectKind, ServerObject};
+use crate::objects::{ObjectKind, ServerObject};
 
 const WRITING_WORDS: [&str; 11] = [
     "insert", "update", "delete", "replace", "truncate", "call", "execute", "create", "alter", "drop", "rename",

@@ -40,3 +40,13 @@ pub fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
 pub fn is_reversible(spec: &JobSpec) -> bool {
     spec.selection.skip.is_empty() && spec.selection.rules.iter().all(TableRule::is_plain)
 }
+
+/// Whether the job's target holds whole schemas unchanged and keeps following the source, so that the source's views and stored
+/// programs work there.
+pub fn can_keep_objects(spec: &JobSpec) -> bool {
+    is_reversible(spec)
+        && spec.tables.is_empty()
+        && spec.selection.rules.iter().all(|rule| rule.which.table.is_none())
+        && !spec.has_loop_guard()
+        && spec.source.start != StartPoint::SnapshotOnly
+}

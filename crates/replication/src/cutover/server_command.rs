@@ -1,21 +1,16 @@
-//! Cut-over commands and their responses. A peer that cannot reach a server sends these commands to a peer that can.
+//! The commands with which switches, promotions and jobs read and change a server, and their responses. A peer that cannot reach a
+//! server sends these commands to a peer that can.
 //!
 //! Sent by `actors::requests::remote_server` and executed by `peer_mysql::cutover`. Every command may be repeated, and may arrive
 //! late.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::LazyLock;
-
-use itertools::Itertools;
-use peer_schema::printable::one_line;
 use peer_schema::sql::name::TableName;
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-use crate::cutover::privileges::AccountPrivileges;
 use crate::ids::{JobId, JobInstanceId};
-use crate::stream::transaction_set::TransactionSet;
+use crate::job::{JobSpec, Task};
+use crate::objects::{InstallReport, InstallStage, ItemKind, ItemName, PackedObjects, ServerObject};
+use crate::stream::{PositionForm, TransactionSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerCommand {
@@ -23,28 +18,32 @@ pub enum ServerCommand {
     Inspect,
     /// Returns a [`ServerSurvey`] of these schemas.
     Survey(Vec<String>),
-    /// Returns the definition of a stored program.
-    Show(ServerObject),
-    /// Creates an account unless it exists.
-    CreateAccount(Box<AccountDefinition>),
     /// Returns the next `AUTO_INCREMENT` value of each table in these schemas.
     ReadCounters(Vec<String>),
     /// Raises each table's `AUTO_INCREMENT` counter to the given value, if it is lower.
     RaiseCounters(Vec<(TableName, u64)>),
     /// Reports whether an open transaction may have written to these schemas.
     FindWriters(Vec<String>),
-    /// Returns an account and its privileges on these schemas.
-    ShowAccount(ServerObject, Vec<String>),
-    /// Returns all privileges of a definer, given as `user@host`.
-    ShowPrivileges(String),
-    /// Creates a stored program unless it exists, and reports whether it has this definition. An event is created disabled.
-    Create(ObjectDefinition),
-    /// Reports whether an existing stored program has this definition.
-    Compare(ObjectDefinition),
+    /// On the source: returns the objects of the job's schemas, and optionally the accounts that use them.
+    ReadObjects { has_accounts: bool },
+    /// On the target: creates or compares the objects, and drops those of the job that the source no longer has.
+    InstallObjects {
+        job: JobId,
+        objects: PackedObjects,
+        stage: InstallStage,
+        allows_stronger_definers: bool,
+    },
+    /// On the target: stores a version of the job's objects, and deletes the old versions that are not in `kept`.
+    StoreObjects {
+        job: JobId,
+        version: String,
+        sealed: String,
+        kept: Vec<String>,
+    },
+    /// On the target: returns a version of the job's objects as it is stored.
+    LoadObjects { job: JobId, version: String },
     /// Returns a digest of the stored programs in `schemas`, except those that match a pattern in `exclude`.
     DigestPrograms { schemas: Vec<String>, exclude: Vec<String> },
-    /// Tests a trigger by creating it on an empty copy of its table, and then drops both.
-    TryTrigger(ObjectDefinition),
     /// Creates the cut-over's decision row in advance, so that any problem with writing it is found before writes are blocked.
     Prepare(CutoverParams),
     /// On the source: blocks writes, unless the cut-over is already decided.
@@ -56,13 +55,17 @@ pub enum ServerCommand {
     Abort(CutoverParams),
     /// On the target: closes the job's fence permanently, so that a peer that missed the cut-over cannot run the job again.
     Retire(JobId, JobInstanceId),
-    /// On the target: returns the job's stored position.
+    /// On the target: returns the job's stored position, and a [`StandbyState`].
     ReadProgress(JobId),
     /// On the target: records the executed GTID set as the start position of the failback job, and returns it. Repeating the
     /// command returns the same set.
     MarkStart(CutoverParams),
     /// On the target: allows application writes and enables events. Takes effect only once.
     Open(CutoverParams),
+    /// On the old source of a promotion: makes the server read-only, unless it has already rejoined.
+    Demote(CutoverParams),
+    /// On the old source of a promotion: makes the server read-only except for the failback job, and disables its events.
+    Rejoin(CutoverParams),
 }
 
 impl ServerCommand {
@@ -72,52 +75,82 @@ impl ServerCommand {
             Self::Inspect
             | Self::ReadProgress(_)
             | Self::Survey(_)
-            | Self::Show(_)
-            | Self::Compare(_)
             | Self::DigestPrograms { .. }
-            | Self::ShowAccount(..)
-            | Self::ShowPrivileges(_)
             | Self::ReadCounters(_)
             | Self::FindWriters(_) => "switch-inspect",
-            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) => "switch-create",
+            Self::ReadObjects { .. } | Self::LoadObjects { .. } => "read-objects",
+            Self::InstallObjects { .. } | Self::StoreObjects { .. } => "write-objects",
             Self::Prepare(_) | Self::RaiseCounters(_) | Self::MarkStart(_) => "switch-prepare",
-            Self::Hold(_) => "switch-hold",
+            Self::Hold(_) | Self::Demote(_) | Self::Rejoin(_) => "switch-hold",
             Self::Commit(..) | Self::Abort(_) => "switch-decide",
             Self::Retire(..) => "switch-retire",
             Self::Open(_) => "switch-open",
         }
     }
 
-    /// Returns the schemas that the command reads or changes.
+    /// Returns the schemas that the command names. The commands for objects take their schemas from the job.
     pub fn schemas(&self) -> Vec<&str> {
         match self {
-            Self::Inspect | Self::ReadProgress(_) | Self::Retire(..) | Self::ShowPrivileges(_) => Vec::new(),
+            Self::Inspect
+            | Self::ReadProgress(_)
+            | Self::Retire(..)
+            | Self::ReadObjects { .. }
+            | Self::InstallObjects { .. }
+            | Self::StoreObjects { .. }
+            | Self::LoadObjects { .. } => Vec::new(),
             Self::Survey(schemas)
             | Self::DigestPrograms { schemas, .. }
             | Self::ReadCounters(schemas)
-            | Self::FindWriters(schemas)
-            | Self::ShowAccount(_, schemas) => schemas.iter().map(String::as_str).collect(),
+            | Self::FindWriters(schemas) => schemas.iter().map(String::as_str).collect(),
             Self::RaiseCounters(counters) => counters.iter().map(|(table, _)| table.schema.as_str()).collect(),
-            Self::Show(object)
-            | Self::Create(ObjectDefinition { object, .. })
-            | Self::Compare(ObjectDefinition { object, .. })
-            | Self::TryTrigger(ObjectDefinition { object, .. }) => vec![&object.scope],
-            Self::CreateAccount(account) => account.grants.iter().map(|grant| grant.schema.as_str()).collect(),
             Self::Prepare(terms)
             | Self::Hold(terms)
             | Self::Commit(terms, _)
             | Self::Abort(terms)
             | Self::MarkStart(terms)
-            | Self::Open(terms) => terms.events.iter().map(|event| event.scope.as_str()).collect(),
+            | Self::Open(terms)
+            | Self::Demote(terms)
+            | Self::Rejoin(terms) => terms.events.iter().map(|event| event.scope.as_str()).collect(),
+        }
+    }
+
+    /// Returns the job whose rows in the meta schema the command reads or changes.
+    pub fn job(&self) -> Option<&JobId> {
+        match self {
+            Self::InstallObjects { job, .. }
+            | Self::StoreObjects { job, .. }
+            | Self::LoadObjects { job, .. }
+            | Self::Retire(job, _)
+            | Self::ReadProgress(job) => Some(job),
+            _ => None,
+        }
+    }
+
+    /// Whether a secret that allows the job to run also allows this command. All others need the use `switch`. Without that use,
+    /// `InstallObjects` creates nothing.
+    pub fn is_part_of_a_job(&self, spec: &JobSpec, server: Task) -> bool {
+        match self {
+            Self::Inspect => true,
+            Self::ReadProgress(_) => server == Task::Sink,
+            Self::ReadObjects { has_accounts } => spec.keeps_objects() && server == Task::Source && !has_accounts,
+            Self::StoreObjects { .. } | Self::LoadObjects { .. } => spec.keeps_objects() && server == Task::Sink,
+            Self::InstallObjects { stage, .. } => spec.keeps_objects() && server == Task::Sink && *stage == InstallStage::Standby,
+            _ => false,
         }
     }
 
     /// Whether the command handles stored code or credentials, whose effects cannot be restricted to a list of schemas.
     pub fn is_unconfined(&self) -> bool {
-        matches!(
-            self,
-            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) | Self::ShowAccount(..) | Self::ShowPrivileges(_)
-        )
+        match self {
+            Self::ReadObjects { has_accounts } => *has_accounts,
+            Self::InstallObjects { stage, .. } => *stage != InstallStage::Standby,
+            _ => false,
+        }
+    }
+
+    /// Whether the command runs statements for every object or table, and so may take minutes.
+    pub fn is_slow(&self) -> bool {
+        matches!(self, Self::ReadObjects { .. } | Self::InstallObjects { .. })
     }
 }
 
@@ -155,18 +188,56 @@ pub struct ServerReply {
     pub is_committed: Option<bool>,
     /// The result of a `Survey` command; otherwise empty.
     pub survey: ServerSurvey,
-    /// The result of a `Show` command; otherwise `None`.
-    pub definition: Option<ObjectDefinition>,
-    /// The result of a `ShowAccount` command; otherwise `None`.
-    pub account: Option<Box<AccountDefinition>>,
-    /// The result of a `ShowPrivileges` command; otherwise empty.
-    pub privileges: AccountPrivileges,
+    /// The result of a `ReadObjects` command; otherwise empty.
+    pub objects: PackedObjects,
+    /// The result of an `InstallObjects` command; otherwise empty.
+    pub installed: InstallReport,
+    /// The result of a `LoadObjects` command; empty if there is no such version.
+    pub sealed: String,
+    /// The result of a `ReadProgress` command; `None` if the target has no progress for the job.
+    pub standby: Option<StandbyState>,
     pub counters: Vec<(TableName, u64)>,
     pub has_writers: bool,
-    /// The result of a `Create` or `Compare` command.
-    pub has_same_definition: bool,
     /// The result of a `DigestPrograms` command; otherwise empty.
     pub programs_digest: String,
+}
+
+impl ServerReply {
+    /// Returns the server's position in the form that a job with this position uses.
+    pub fn position_like(&self, other: &TransactionSet) -> &TransactionSet {
+        if other.form() == Some(PositionForm::File) {
+            &self.log_end
+        } else {
+            &self.executed
+        }
+    }
+}
+
+/// What a target holds of a job, as far as a promotion needs to know.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyState {
+    /// The instance of the job that has written the progress.
+    pub instance: JobInstanceId,
+    /// When the source committed the last transaction that the target has, in microseconds since 1970; 0 if there was none since the
+    /// copy.
+    pub commit_us: u64,
+    /// The tables whose copy or resynchronization is unfinished.
+    pub incomplete: Vec<TableName>,
+    /// The transaction of a schema change that has begun on the target, but is not recorded as finished.
+    pub unfinished_change: Option<String>,
+    /// Whether `event_scheduler` is on.
+    pub runs_events: bool,
+}
+
+impl StandbyState {
+    /// Returns the tables that applications cannot use yet, each with the reason.
+    pub fn obstacles(&self) -> Vec<(ItemName, String)> {
+        let obstacle = |table: &TableName| {
+            let item = ItemName::new(ItemKind::Table, &table.schema, &table.table);
+            (item, "its copy or resynchronization is unfinished".to_owned())
+        };
+        self.incomplete.iter().map(obstacle).collect()
+    }
 }
 
 /// A server's objects and accounts, and the privileges of the job's account.
@@ -176,8 +247,6 @@ pub struct ServerSurvey {
     pub schemas: Vec<String>,
     /// The objects in the schemas, and all accounts.
     pub objects: Vec<ServerObject>,
-    /// The stored programs in the schemas, by definer.
-    pub definers: BTreeMap<String, Vec<ServerObject>>,
     /// The enabled events, and the accounts that use the schemas.
     pub active: Vec<ServerObject>,
     /// The base tables in the schemas.
@@ -188,195 +257,28 @@ pub struct ServerSurvey {
     pub connected: Vec<String>,
     /// The stored programs through which any account can write to the schemas in spite of `read_only`.
     pub unfenced: Vec<ServerObject>,
-    /// The stored programs in the schemas whose definer has `SYSTEM_USER`, if the job's account lacks that privilege.
-    pub protected: Vec<ServerObject>,
     /// Whether the server is a Group Replication member. If so, a primary election can change `super_read_only` and undo the
     /// write block.
     pub is_group_member: bool,
     /// Whether the server ignores `SET PERSIST` values at startup.
     pub ignores_persisted: bool,
-    /// The active authentication plugins, each with the accounts that use it.
-    pub plugins: BTreeMap<String, Vec<ServerObject>>,
     /// Whether the job's account can see all accounts, routines, triggers and events.
     pub sees_all: bool,
     /// Whether the job's account may set `read_only`, and write while it is set.
     pub may_hold: bool,
     /// Whether the job's account may create stored programs with another account as definer.
     pub may_define: bool,
-    pub may_create_accounts: bool,
+    /// The job's account, as `GRANT` names it.
+    pub account: String,
+    /// The user names that can write despite `read_only`, whatever the schema.
+    pub unrestricted_users: Vec<String>,
     /// Whether MySQL's native replication writes to the server.
     pub is_replica: bool,
     /// Whether the server lacks `SET PERSIST`, so that a restart resets `read_only`.
     pub forgets_settings: bool,
     /// The server's product name and release series, if cut-overs are only partly supported on it. On such a server, writes can
-    /// be blocked only by stopping the applications, and objects cannot be migrated.
+    /// be blocked only by stopping the applications.
     pub limited_flavor: Option<String>,
-}
-
-/// The kinds of objects, in the order in which they are created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
-#[strum(serialize_all = "lowercase")]
-pub enum ObjectKind {
-    Function,
-    Procedure,
-    View,
-    User,
-    Event,
-    Trigger,
-}
-
-/// A database object or account that jobs do not replicate.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ServerObject {
-    pub kind: ObjectKind,
-    /// Its schema, or the host of an account.
-    pub scope: String,
-    pub name: String,
-    /// The table of a trigger; `None` for other kinds.
-    pub table: Option<TableName>,
-}
-
-impl fmt::Display for ServerObject {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scope = one_line(&self.scope);
-        let name = one_line(&self.name);
-        match self.kind {
-            ObjectKind::User => write!(f, "account {name}@{scope}"),
-            kind => write!(f, "{kind} {scope}.{name}"),
-        }
-    }
-}
-
-/// The definition of a stored program. This is the only SQL text that a command can carry. To keep a peer from running arbitrary
-/// SQL, it must be a single `CREATE` statement for exactly this object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectDefinition {
-    pub object: ServerObject,
-    /// The session variables under which it was created, with their values.
-    pub settings: Vec<(String, String)>,
-    pub statement: String,
-}
-
-/// A regular expression for a name as SHOW CREATE quotes it.
-pub const QUOTED_NAME: &str = r#"(?:`(?:[^`]|``)*`|"(?:[^"]|"")*")"#;
-
-impl ObjectDefinition {
-    /// Returns the definer that the statement names, as `user@host`; empty if it names none. The definer in an earlier listing
-    /// may be outdated, because the object can be replaced at any time.
-    pub fn definer(&self) -> String {
-        static HEAD: LazyLock<Regex> = LazyLock::new(|| {
-            let pattern = format!(r"\ACREATE (?:ALGORITHM=[A-Z]+ )?DEFINER=({QUOTED_NAME})@({QUOTED_NAME}) ");
-            Regex::new(&pattern).expect("a valid pattern")
-        });
-        let unquoted = |name: &str| {
-            let quote = &name[..1];
-            name[1..name.len() - 1].replace(&quote.repeat(2), quote)
-        };
-        let names = HEAD.captures(&self.statement).map(|head| head.extract::<2>().1);
-        names.map(|names| names.map(unquoted).join("@")).unwrap_or_default()
-    }
-}
-
-/// An account with its privileges on the job's schemas, including those granted through roles. Global and administrative
-/// privileges are excluded.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccountDefinition {
-    pub account: ServerObject,
-    pub plugin: String,
-    /// The hash of the password.
-    pub authentication: Vec<u8>,
-    /// `ssl_type` of `mysql.user`.
-    pub tls: String,
-    /// The required cipher, issuer and subject; empty if there is no such requirement.
-    pub tls_details: [String; 3],
-    pub is_locked: bool,
-    pub is_expired: bool,
-    pub connections_max: u32,
-    pub grants: Vec<SchemaGrant>,
-    /// The roles that are granted to the account, each with whether it is active at login.
-    pub roles: BTreeMap<String, bool>,
-}
-
-/// Omits the password hash.
-impl fmt::Debug for AccountDefinition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "definition of {}", self.account)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SchemaGrant {
-    pub schema: String,
-    /// `TABLE`, `FUNCTION` or `PROCEDURE`, and its name; `None` for the whole schema.
-    pub object: Option<(String, String)>,
-    pub column: Option<String>,
-    pub privilege: String,
-}
-
-impl SchemaGrant {
-    fn includes(&self, other: &Self) -> bool {
-        let has_object = self.object == other.object && (self.column.is_none() || self.column == other.column);
-        (&self.schema, &self.privilege) == (&other.schema, &other.privilege) && (self.object.is_none() || has_object)
-    }
-}
-
-impl AccountDefinition {
-    /// Describes the account's privileges, for use in a message.
-    pub fn describe_privileges(&self) -> String {
-        describe_grants(&self.grants).unwrap_or_else(|| "no rights".to_owned())
-    }
-
-    /// Checks that the target's account of this name can do everything that this one can. Returns a remark, which may be empty, or
-    /// what the target's account lacks.
-    pub fn verify(&self, target: &Self) -> Result<String, String> {
-        let lacking = self
-            .grants
-            .iter()
-            .filter(|grant| !target.grants.iter().any(|own| own.includes(grant)));
-        if let Some(lacking) = describe_grants(lacking) {
-            return Err(format!("on the target, it lacks {lacking}"));
-        }
-        let inactive = target
-            .roles
-            .iter()
-            .filter(|(_, is_active)| !**is_active)
-            .map(|(role, _)| role);
-        if let Some(role) = inactive.clone().find(|role| self.roles.get(*role) == Some(&true)) {
-            return Err(format!("on the target, {} is not one of its default roles", one_line(role)));
-        }
-        if target.is_locked && !self.is_locked || target.is_expired && !self.is_expired {
-            return Err("on the target, it is locked or its password has expired".to_owned());
-        }
-        let mut remarks: Vec<String> = inactive
-            .filter(|role| !self.roles.contains_key(*role))
-            .map(|role| {
-                format!(
-                    "on the target, it gets the privileges of {} only with SET ROLE",
-                    one_line(role)
-                )
-            })
-            .collect();
-        if (&self.plugin, &self.authentication) != (&target.plugin, &target.authentication) {
-            remarks.push("the password hashes differ, possibly only in their salt, so test the login on the target".to_owned());
-        }
-        Ok(remarks.join("; "))
-    }
-}
-
-/// `None` if there is no grant.
-fn describe_grants<'a>(grants: impl IntoIterator<Item = &'a SchemaGrant>) -> Option<String> {
-    let mut by_object = BTreeMap::<String, BTreeSet<&str>>::new();
-    for grant in grants {
-        let object = grant.object.as_ref().map_or("*", |(_, name)| name);
-        by_object
-            .entry(format!("{}.{object}", grant.schema))
-            .or_default()
-            .insert(&grant.privilege);
-    }
-    let mut rights = by_object
-        .into_iter()
-        .map(|(object, privileges)| format!("{} on {}", privileges.into_iter().join(", "), one_line(&object)));
-    Some(rights.join("; ")).filter(|rights| !rights.is_empty())
 }
 
 /// Evidence that the old source of a switched job still accepts writes, although the cut-over closed it.
@@ -385,30 +287,4 @@ pub struct SourceViolation {
     /// True if a write was detected; false if the server was only found to be writable.
     pub is_write: bool,
     pub text: String,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn definer_is_read_from_the_header_only() {
-        for (statement, definer) in [
-            ("CREATE ALGORITHM=MERGE DEFINER=`a``b`@`%` VIEW `v`", "a`b@%"),
-            ("CREATE DEFINER=\"a\"@\"h\" PROCEDURE \"p\"() DO 1", "a@h"),
-            ("CREATE PROCEDURE `p`() DO 'CREATE DEFINER=`a`@`%` '", ""),
-        ] {
-            let definition = ObjectDefinition {
-                object: ServerObject {
-                    kind: ObjectKind::Procedure,
-                    scope: "shop".into(),
-                    name: "p".into(),
-                    table: None,
-                },
-                settings: Vec::new(),
-                statement: statement.into(),
-            };
-            assert_eq!(definition.definer(), definer);
-        }
-    }
 }

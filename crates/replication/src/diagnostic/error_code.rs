@@ -214,7 +214,7 @@ error_codes! {
     BinlogRetention = 1806,
     StartPosition = 1807,
     PreparedXa = 1808,
-    SourceTriggersAndEvents = 1809,
+    SourcePrograms = 1809,
     ParentTableNotInJob = 1810,
     JobsWritingToSource = 1811,
     TableLocation = 1812,
@@ -274,6 +274,9 @@ error_codes! {
     UnknownDatabaseGroup = 2070,
     CutoverFailed = 2071,
     ClosedSourceWritten = 2072,
+    PromotionFailed = 2073,
+    OldSourceReturned = 2074,
+    StandbyIncomplete = 2075,
     SourceEngine = 2076,
 
     // Secrets and server identity

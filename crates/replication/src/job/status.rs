@@ -304,6 +304,10 @@ pub struct SourceStatus {
     pub tables_read: Option<DefinitionProgress>,
     /// `host:port` of the source server; `None` until the task has chosen one.
     pub server: Option<String>,
+    /// When the task began to read the binary log, or last read a statement that may have changed views, stored programs or accounts.
+    /// In microseconds since 1970.
+    #[serde(default)]
+    pub statement_read_us: u64,
 }
 
 /// The source task's progress in reading table definitions, which must finish before the first row is sent.

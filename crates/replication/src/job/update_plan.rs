@@ -67,6 +67,8 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.existing_table", Restart),
     entry("sink.on_ddl", Restart),
     entry("sink.drop_triggers", Restart).checked(),
+    entry("sink.objects", Restart).checked(),
+    entry("sink.accounts", Restart).checked(),
     entry("sink.loop", Restart).checked(),
     entry("sink.reverse_job", Restart).checked(),
     entry("sink.newest_column", Restart).checked(),

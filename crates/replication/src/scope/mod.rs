@@ -27,7 +27,7 @@ pub use name_regex::NameRegex;
 pub use online_tool::is_tool_trigger;
 pub use pattern::{NamePattern, Renaming, TablePattern};
 pub use projection::{Projection, ProjectionError};
-pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema, trial_schema};
+pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema};
 pub use rule::{SelectedTable, TableRule};
 pub use selector::{RowMapping, TableSelector};
 pub use source_policy::{SecretLimits, SendableRows, SourcePolicy, untrusted_definition};

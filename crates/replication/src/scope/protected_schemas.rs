@@ -25,11 +25,6 @@ pub fn shadow_schema(meta_schema: &str) -> String {
     format!("{meta_schema}_shadow")
 }
 
-/// Returns the name of the schema in which `peer switch` tests triggers.
-pub fn trial_schema(meta_schema: &str) -> String {
-    format!("{meta_schema}_trial")
-}
-
 /// Schemas that no job may write to. Names are compared case-insensitively: servers with `lower_case_table_names` above 0 fold
 /// case, and on other servers nobody needs both `MYSQL` and `mysql`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -22,7 +22,7 @@ pub enum SecretUse {
     Read,
     /// Logging in to the target of a job.
     Write,
-    /// Running `peer switch`, which changes `read_only` and creates objects.
+    /// Changing `read_only`, reading accounts and creating objects, as `peer switch` does.
     Switch,
     /// Hashing masked columns. The secret is then a key, not a password.
     Mask,

@@ -31,8 +31,14 @@ pub enum ReaderEvent {
     RowsAt(LogAuthor, RowLocation),
     /// The XID with which the open transaction is about to commit. Sent only for a sink that publishes log details.
     Xid(u64),
-    /// An application has run a statement that may have changed tables in scope. Sent only by a reader that observes.
-    Statement,
+    /// A statement of the open transaction. Sent only by a reader that observes.
+    Statement {
+        /// Bytes that are not UTF-8 are replaced.
+        text: String,
+        default_schema: String,
+        /// Whether an application ran the statement, and it may have changed tables in scope.
+        affects_tables: bool,
+    },
     /// The next changes of the open transaction; never empty. A MySQL reader sends one batch per rows event. An event is at
     /// most 8 KiB, unless a single row is larger or the server's `binlog_row_event_max_size` was raised.
     Changes {

@@ -247,7 +247,7 @@ impl<'a> Cursor<'a> {
 }
 
 /// Returns the content of a string literal, given with its quotes.
-pub(crate) fn unescaped(literal: &str, has_escapes: bool) -> String {
+pub fn unescaped(literal: &str, has_escapes: bool) -> String {
     let mut characters = literal.chars();
     let quote = characters.next();
     let mut text = String::new();

@@ -40,7 +40,7 @@ pub use change::TableChange;
 pub use collation::{SqlCollation, collation_name, database_collation};
 pub use column::{ColumnDefault, ColumnDefinition, Generated};
 pub use constraint::{CheckConstraint, ForeignKey, Period, ReferenceAction};
-pub use cursor::Cursor;
+pub use cursor::{Cursor, unescaped};
 pub use data_type::{DataType, Sign};
 pub use expression::{Expression, Term};
 pub use index::{Index, IndexKind, IndexOrigin, KeyPart, KeyValue, PRIMARY};

@@ -30,6 +30,7 @@ pub(super) fn headline(view: &StatusView, now: &str) -> String {
 
 fn state(view: &StatusView, now: &str) -> String {
     match (view.state, &view.switched_to) {
+        (JobPhase::Stopped, Some(primary)) if view.promotion.is_some() => format!("ended with the promotion of {primary}"),
         (JobPhase::Stopped, Some(primary)) => format!("was switched to {primary}"),
         (JobPhase::Paused | JobPhase::Stopped, _) if view.failure.is_some() || view.health.purge_in_ms.is_some() => {
             held_since(view, now)

@@ -8,15 +8,16 @@ pub(crate) mod problem;
 
 use futures_util::future::join_all;
 use peer_cluster::access::Role;
-use peer_cluster::cutover::{Cutover, CutoverPhase};
+use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource, StandbyReport, old_source_fault};
+use peer_cluster::health::evaluation::takeover_obstacle;
 use peer_cluster::health::evaluation::{JobHealth, JobSituation};
 use peer_cluster::health::{Desired, JobPhase, JobStages, JobSummary};
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::EffectiveState;
 use peer_cluster::job_table::{HistoryEntry, Hold, HoldKind, LastProgress, Register, RetryReport, TaskReport};
 use peer_cluster::membership::member::name_of;
 use peer_cluster::placement::Explanation;
 use peer_cluster::placement::ranking::Ranking;
-use peer_replication::cutover::SourceViolation;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::JobName;
@@ -132,6 +133,15 @@ pub struct StatusView {
     /// `host:port` of the new primary; absent until a switch has committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub switched_to: Option<String>,
+    /// How far the job's promotion has come; absent unless one has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<PromotionState>,
+    /// What becomes of the views, stored programs and accounts; absent unless the target is a copy of whole schemas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objects: Option<String>,
+    /// Why the target could not take over with all of them; absent if no reason is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover_obstacle: Option<String>,
     pub copy: CopyView,
     pub totals: TotalsView,
     /// Pending retries of the sink, soonest first; absent if there are none.
@@ -161,6 +171,27 @@ pub struct StatusView {
     pub concurrent: Vec<ConcurrentView>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PromotionState {
+    Unfinished,
+    Promoted,
+    /// A peer has reached the old source again.
+    SourceReturned,
+    Rejoined,
+}
+
+impl PromotionState {
+    fn of(record: &JobRecord) -> Option<Self> {
+        Some(match (Cutover::promotion(record)?.phase, OldSource::of(record)) {
+            (CutoverPhase::Committed, _) => Self::Unfinished,
+            (_, None) => Self::Promoted,
+            (_, Some(OldSource { rejoined_at: None, .. })) => Self::SourceReturned,
+            (_, Some(_)) => Self::Rejoined,
+        })
+    }
+}
+
 impl StatusView {
     /// Builds the answer. `placement` is this peer's placement report.
     pub(super) fn new(
@@ -183,11 +214,14 @@ impl StatusView {
         (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
         view.binlog = report.binlog;
         if let Some(Cutover { phase, target, .. }) = Cutover::current(record) {
-            view.source_breach = SourceViolation::of(record).map(|breach| breach.text);
+            view.source_breach = old_source_fault(record).map(|(_, text)| text);
+            view.promotion = PromotionState::of(record);
             view.switch = Some(phase);
             view.switched_to = (phase >= CutoverPhase::Committed).then(|| format!("{}:{}", target.0, target.1));
         }
+        view.takeover_obstacle = takeover_obstacle(seen);
         if let Some(spec) = &seen.spec {
+            view.objects = StandbyReport::describe(record, spec);
             let read = report.source.as_ref().and_then(|source| source.server.clone());
             let all: Vec<String> = spec.source.servers().iter().map(address).collect();
             view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));

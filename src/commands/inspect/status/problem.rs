@@ -10,7 +10,7 @@ use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::inspect::explain::title;
-use crate::commands::inspect::status::StatusView;
+use crate::commands::inspect::status::{PromotionState, StatusView};
 use crate::commands::text::{LABEL_WIDTH, write_action, write_wrapped};
 use crate::commands::time_format::span;
 
@@ -97,7 +97,8 @@ impl From<&Diagnostics> for Problem {
 pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Problem> {
     let is_behind = view.holds.is_empty() && !view.health.caught_up;
     let may_be_locked = view.sink.work.waits_for.is_some() && view.health.purge_in_ms != Some(0);
-    let mut problem = switched(view)
+    let mut problem = promoted(view)
+        .or_else(|| switched(view))
         .or_else(|| stopped_by_itself(view))
         .or_else(|| without_peer(view, stall))
         .or_else(|| failing(view, stall).filter(|_| is_behind))
@@ -109,6 +110,7 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
         .or_else(|| differing(view))
         .or_else(|| held_by_operator(view))
         .or_else(|| switching(view))
+        .or_else(|| unable_to_take_over(view))
         .or_else(|| alerting(view))
         .or_else(|| waiting_to_start(view))?;
     problem.fix = problem.fix.for_job(&JobName(view.name.clone()));
@@ -117,6 +119,30 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
 
 fn reason(view: &StatusView) -> Redactable {
     view.reason.clone().unwrap_or_default()
+}
+
+fn promoted(view: &StatusView) -> Option<Problem> {
+    let rejoin = Action::job_command("rejoin", &[]);
+    Some(match (view.promotion?, &view.source_breach) {
+        (PromotionState::Unfinished, _) => Problem::new("the promotion is unfinished", "", Action::job_command("promote", &[])),
+        (PromotionState::Promoted, _) => Problem::new("", "", rejoin.note("Run this in the old site when it is back.")),
+        (PromotionState::SourceReturned, detail) => Problem::coded(
+            ErrorCode::OldSourceReturned,
+            detail.clone().unwrap_or_default(),
+            rejoin.note("Run this in the old site."),
+        ),
+        (PromotionState::Rejoined, Some(_)) => return None,
+        (PromotionState::Rejoined, None) => Problem::new("", "", Action::nothing("The old source has rejoined.")),
+    })
+}
+
+fn unable_to_take_over(view: &StatusView) -> Option<Problem> {
+    let fix = Action::job_command("promote", &["--check"]).note("This lists every obstacle.");
+    Some(Problem::coded(
+        ErrorCode::StandbyIncomplete,
+        view.takeover_obstacle.as_ref()?,
+        fix,
+    ))
 }
 
 fn switched(view: &StatusView) -> Option<Problem> {

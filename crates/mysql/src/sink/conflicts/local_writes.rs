@@ -460,7 +460,9 @@ impl Journal {
                 self.open = (!Origin::default().with_gtid_server(&gtid).contains(&self.source_uuid)).then_some((gtid, commit_us));
             }
             ReaderEvent::Origin(origin) if origin.contains(&self.source_uuid) => self.open = None,
-            ReaderEvent::Statement => {
+            ReaderEvent::Statement {
+                affects_tables: true, ..
+            } => {
                 if let Some((gtid, _)) = &self.open {
                     self.last_statement = Some(gtid.clone());
                 }

@@ -5,7 +5,7 @@ pub(crate) mod context;
 pub(crate) mod dry_run;
 mod foreign_keys;
 mod gap;
-mod journal;
+pub(crate) mod journal;
 mod mapped;
 pub(crate) mod pending_indexes;
 pub(crate) mod run;

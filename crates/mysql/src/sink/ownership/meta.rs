@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn meta_schema_matches_golden_file() {
         let golden = include_str!("../../../../../tests/golden/v1/peer_meta.sql").lines();
-        let on_demand = ["`cutover`", "`dropped_trigger`", "`lost_rows`", "`shared_table`"];
+        let on_demand = ["`cutover`", "`dropped_trigger`", "`lost_rows`", "`shared_table`", "_object`"];
         let is_created_on_demand = |line: &str| on_demand.iter().any(|name| line.contains(name));
         let expected = golden.filter(|line| !is_created_on_demand(line));
         let expected: Vec<_> = expected.map(|line| line.trim_end_matches(';')).collect();

@@ -95,7 +95,7 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     read.map_err(|error| session.unexpected(error.to_string(), format!("the {table} of a job as JSON")))
 }
 
-pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
+pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
         "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set, rows_written, \
          rows_deleted, rows_left FROM {} ORDER BY ordinal",

@@ -22,6 +22,7 @@ use tracing::warn;
 
 use crate::connector::{Connector, Database};
 use crate::error::Error;
+use crate::object_store;
 use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
@@ -207,6 +208,7 @@ impl Ownership {
         }
         session.execute(self.meta.purge_statement(job)).await?;
         Notice::purge(session, &self.meta, job).await?;
+        object_store::purge(session, self.meta.schema(), job).await?;
         session.execute("COMMIT").await.map(drop)
     }
 

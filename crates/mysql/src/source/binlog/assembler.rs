@@ -9,12 +9,15 @@
 //! (docs/algorithms/xa.md).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mysql_common::binlog::events::BinlogEventHeader;
 use peer_replication::ddl::TableImpact;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Remedy};
 use peer_replication::ids::JobName;
+use peer_replication::objects::may_change_objects;
 use peer_replication::redactable;
 use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::stream::{BinlogPosition, DdlStep, Origin, ReaderEvent, TransactionId, TransactionSet};
@@ -36,6 +39,7 @@ use crate::source::binlog::statement::{Effect, Statement};
 use crate::source::binlog::table_map::{self, MapError, TableMaps, table_id};
 use crate::source::binlog::xid::{self, XaStatement, Xid};
 use crate::source::binlog::{mariadb, origin_mark, unlogged_columns};
+use crate::unix_us;
 
 const REPLICABLE: &str = "row changes, or schema changes that peer can apply";
 
@@ -83,6 +87,8 @@ pub(crate) struct Assembler {
     is_observing: bool,
     /// `None` unless the sink publishes the binlog location of each row.
     details: Option<DetailReader>,
+    /// See `SourceStatus::statement_read_us`.
+    statement_read_us: Arc<AtomicU64>,
 }
 
 /// The result of one binlog event; `None` if there is nothing to emit yet.
@@ -102,6 +108,13 @@ impl Assembler {
     /// original text.
     pub(crate) fn enable_details(&mut self, with_queries: bool) {
         self.details = Some(DetailReader::new(with_queries));
+    }
+
+    /// From now on, stores the time whenever a statement may have changed views, stored programs or accounts. It also stores the current
+    /// time, because an earlier reader may have passed such a statement.
+    pub(crate) fn signal_statements(&mut self, read_us: Arc<AtomicU64>) {
+        read_us.store(unix_us(), Ordering::Relaxed);
+        self.statement_read_us = read_us;
     }
 
     /// Reads the origin marks in this meta schema, and reports the progress of `reverse_job`, which writes to this server.
@@ -474,6 +487,9 @@ impl Assembler {
             Verb::Other if self.is_observing => self.observe_statement(query, seconds, end),
             Verb::Other if open.is_skipped && open.is_in_body => Ok(None),
             Verb::Other => {
+                if may_change_objects(query.text) {
+                    self.statement_read_us.store(unix_us(), Ordering::Relaxed);
+                }
                 let statement = Statement::new(query, self.scope.session_of(query, seconds), end);
                 if statement.needs_conversion() {
                     self.unconverted = Some(statement.into_owned());
@@ -490,21 +506,23 @@ impl Assembler {
         let Some(open) = &mut self.open else {
             return Err(self.broken("a statement outside of a transaction"));
         };
-        let event = match statement.effect(&self.scope, &open.gtid, open.commit_us, position) {
-            Effect::None { .. } => None,
-            Effect::SchemaChange(ddl) => ddl.origin.is_local().then_some(ReaderEvent::Statement),
-            Effect::Refused(_) => Some(ReaderEvent::Statement),
-        };
+        let event = Some(ReaderEvent::Statement {
+            affects_tables: match statement.effect(&self.scope, &open.gtid, open.commit_us, position) {
+                Effect::None { .. } => false,
+                Effect::SchemaChange(ddl) => ddl.origin.is_local(),
+                Effect::Refused(_) => true,
+            },
+            text: String::from_utf8_lossy(query.text).into_owned(),
+            default_schema: statement.default_schema().to_owned(),
+        });
         // The rows of CREATE TABLE … SELECT follow in the same transaction.
         open.is_in_body |= event::is_followed_by_rows(query.text);
         if open.is_in_body {
             return Ok(event);
         }
-        let commit = self.commit(end)?;
-        if event.is_none() {
-            return Ok(commit);
+        if let Some(commit) = self.commit(end)? {
+            self.ready.push_front(commit);
         }
-        commit.into_iter().for_each(|commit| self.ready.push_front(commit));
         Ok(event)
     }
 

@@ -3,6 +3,9 @@
 //! It pulls entries from a `subscription`, which `assembler` turns into a job's transactions; `stages::pump` calls `next`.
 //! After an error the reader is unusable, and a new one starts after the last applied transaction.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use peer_replication::job::SinkSpec;
 use peer_replication::job::database::address;
 use peer_replication::stream::{BinlogPosition, ReaderEvent, TransactionSet};
@@ -79,6 +82,13 @@ impl BinlogReader {
             SinkSpec::Mysql(sink) => self.assembler.read_marks(sink.meta_schema.clone(), sink.reverse_job.clone()),
             SinkSpec::Kafka(sink) => self.assembler.enable_details(sink.records.wants_query()),
         }
+        self
+    }
+
+    /// Makes the reader store the time whenever a statement may have changed views, stored programs or accounts.
+    #[must_use]
+    pub(crate) fn signaling_statements(mut self, read_us: Arc<AtomicU64>) -> Self {
+        self.assembler.signal_statements(read_us);
         self
     }
 

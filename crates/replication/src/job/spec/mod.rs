@@ -188,6 +188,16 @@ impl JobSpec {
         self.sink.as_mysql().is_some_and(|sink| sink.has_loop_guard)
     }
 
+    /// Whether the job has `objects = true`.
+    pub fn keeps_objects(&self) -> bool {
+        self.sink.as_mysql().is_some_and(|sink| sink.objects)
+    }
+
+    /// Whether the job has `accounts = true`.
+    pub fn keeps_accounts(&self) -> bool {
+        self.sink.as_mysql().is_some_and(|sink| sink.accounts)
+    }
+
     /// Returns the MySQL target. `what` names the command or setting that requires one, for the error message.
     ///
     /// # Errors
@@ -442,6 +452,16 @@ pub struct MysqlSink {
     /// `dropped_trigger` in the meta schema.
     #[serde(default)]
     pub drop_triggers: bool,
+    /// Keeps the views and routines of the job's schemas current on the target, and stores their triggers and events there for a
+    /// takeover. Requires a one-way job that replicates whole schemas unchanged.
+    #[schemars(extend("default" = false, "x-see" = "../guides/losing-a-site.md"))]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub objects: bool,
+    /// Also stores the accounts that use the job's schemas, with their password hashes, for a takeover. Requires `objects`, and a
+    /// source secret that allows `switch`.
+    #[schemars(extend("default" = false, "x-see" = "../guides/losing-a-site.md"))]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accounts: bool,
     /// With `guard`, a change never returns to a server that already has it. Every job of a two-way pair or a ring needs `guard`.
     #[schemars(extend("x-see" = "../guides/two-way.md"))]
     #[serde(default, rename = "loop", with = "Via::<LoopPolicy>")]

@@ -1,5 +1,4 @@
-//! Everything that `peer copy` or `peer switch --objects` is asked to copy, and what became of each item
-//! (docs/guides/copy.md#inventory).
+//! Everything that a command or a job is asked to copy, and what became of each item (docs/guides/copy.md#inventory).
 //!
 //! An item counts as verified only if a step says so, so an item that no step handles fails the command.
 
@@ -8,15 +7,15 @@ use std::str::FromStr;
 
 use itertools::Itertools;
 use peer_schema::printable::{abbreviated_list, one_line};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::cutover::server_command::{ObjectKind, ServerObject};
+use crate::objects::name::{AccountName, ObjectKind, ServerObject};
 use crate::text::glob::matches_glob;
 
 /// The name of an item that stands for objects that the account cannot list.
 pub const UNLISTED: &str = "*";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display, strum::EnumString)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display, strum::EnumString)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum ItemKind {
@@ -48,7 +47,7 @@ impl From<ObjectKind> for ItemKind {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ItemName {
     pub kind: ItemKind,
     /// The schema on the source; empty for an account.
@@ -64,6 +63,26 @@ impl ItemName {
             schema: schema.to_owned(),
             name: name.to_owned(),
         }
+    }
+
+    pub fn account(name: &AccountName) -> Self {
+        Self::new(ItemKind::Account, "", &format!("{}@{}", name.user, name.host))
+    }
+
+    pub fn unlisted_accounts() -> Self {
+        Self::new(ItemKind::Account, "", UNLISTED)
+    }
+
+    /// Returns the view or stored program of this name, without a trigger's table; `None` for other kinds.
+    pub fn program(&self) -> Option<ServerObject> {
+        use ObjectKind::{Event, Function, Procedure, Trigger, View};
+        let mut kinds = [View, Function, Procedure, Trigger, Event].into_iter();
+        Some(ServerObject {
+            kind: kinds.find(|kind| ItemKind::from(*kind) == self.kind)?,
+            scope: self.schema.clone(),
+            name: self.name.clone(),
+            table: None,
+        })
     }
 
     /// Returns the value of `--exclude` that names this item.
@@ -97,10 +116,10 @@ impl fmt::Display for ItemName {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemOutcome {
-    /// No step has handled the item yet.
+    /// No step has created or compared the item yet.
     Pending,
     Verified,
     Excluded,
@@ -110,17 +129,7 @@ pub enum ItemOutcome {
 /// A remark on a verified item, which may be empty, or the reason for the item's failure.
 pub type ItemResult = Result<String, String>;
 
-/// Returns the result for a view or a stored program that the target has.
-pub fn definition_result(is_same: bool) -> ItemResult {
-    if is_same {
-        return Ok(String::new());
-    }
-    let reason = "the target has a different definition, sql_mode or time zone under this name, as SHOW CREATE reveals; to copy the \
-        source's definition, drop the object on the target first";
-    Err(reason.to_owned())
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InventoryItem {
     #[serde(flatten)]
     pub name: ItemName,
@@ -239,7 +248,7 @@ impl ItemFilter {
 }
 
 /// The items in order of kind and name.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Inventory {
     items: Vec<InventoryItem>,
@@ -291,20 +300,43 @@ impl Inventory {
             .is_some_and(|at| self.items[at].outcome == ItemOutcome::Pending)
     }
 
+    pub fn is_unverified(&self, name: &ItemName) -> bool {
+        self.position(name)
+            .is_some_and(|at| self.items[at].outcome != ItemOutcome::Verified)
+    }
+
     fn position(&self, name: &ItemName) -> Option<usize> {
         self.items.binary_search_by(|item| item.name.cmp(name)).ok()
     }
 
     /// Does nothing unless the item is pending.
     pub fn record(&mut self, name: &ItemName, result: ItemResult) {
-        let Some(at) = self.position(name).filter(|_| self.is_pending(name)) else {
-            return;
-        };
-        let item = &mut self.items[at];
-        (item.outcome, item.detail) = match result {
-            Ok(remark) => (ItemOutcome::Verified, remark),
-            Err(reason) => (ItemOutcome::Failed, reason),
-        };
+        match result {
+            Ok(remark) => self.settle(name, ItemOutcome::Verified, remark),
+            Err(reason) => self.settle(name, ItemOutcome::Failed, reason),
+        }
+    }
+
+    /// Like `record`, for any outcome. An item that stays pending may have a detail too.
+    pub fn settle(&mut self, name: &ItemName, outcome: ItemOutcome, detail: String) {
+        if let Some(at) = self.position(name).filter(|_| self.is_pending(name)) {
+            self.items[at].outcome = outcome;
+            self.items[at].detail = detail;
+        }
+    }
+
+    /// Takes over the results of another inventory for the items that are pending in this one.
+    pub fn merge(&mut self, other: &Self) {
+        for item in other.items.iter().filter(|item| item.outcome != ItemOutcome::Pending) {
+            self.settle(&item.name, item.outcome, item.detail.clone());
+        }
+    }
+
+    /// Counts the items with this outcome by kind: `2 views, 1 trigger`. Empty if there are none.
+    pub fn summary(&self, outcome: ItemOutcome) -> String {
+        let kinds = self.with_outcome(outcome).map(|item| item.name.kind).dedup_with_count();
+        let counted = |(count, kind)| format!("{count} {kind}{}", if count == 1 { "" } else { "s" });
+        kinds.map(counted).join(", ")
     }
 
     pub fn has_failed(&self) -> bool {
@@ -326,11 +358,17 @@ impl Inventory {
             let names: Vec<String> = items.iter().map(|item| item.name.to_string()).collect();
             let names = abbreviated_list(&names);
             match outcome {
-                ItemOutcome::Verified => format!("Note: {names}: {detail}."),
+                ItemOutcome::Verified | ItemOutcome::Pending => format!("Note: {names}: {detail}."),
                 _ => format!("Not verified: {names}: {}.", detail.trim_end_matches('.')),
             }
         };
         groups.sorted_by_key(|(_, items)| &items[0].name).map(sentence).collect()
+    }
+
+    /// Returns the details of the failed items as one text; `None` if none has failed.
+    pub fn failures(&self) -> Option<String> {
+        let text = self.details(ItemOutcome::Failed).join(" ");
+        self.has_failed().then(|| text.trim_end_matches('.').to_owned())
     }
 
     pub fn is_complete(&self) -> bool {

@@ -1,0 +1,41 @@
+//! Reads how far a target has followed a job, which decides whether it can take over.
+
+use peer_replication::cutover::StandbyState;
+use peer_replication::ddl::takeover::Attempt;
+use peer_replication::ids::JobId;
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::sink::ddl::journal;
+use crate::sink::ownership::{Meta, fence_row, progress_store};
+
+/// Returns the job's position as text, and the rest of its state; `None` unless the job has begun on this server.
+pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<(String, StandbyState)>, Error> {
+    if !meta.exists(session).await? {
+        return Ok(None);
+    }
+    let sql = format!(
+        "SELECT gtid_set, source_commit_us, @@GLOBAL.event_scheduler = 'ON' FROM {} AND commit_seq > 0",
+        meta.job_rows("progress", job)
+    );
+    let progress = session.first::<(String, u64, bool)>(sql).await?;
+    let Some(((position, commit_us, runs_events), fence)) = progress.zip(fence_row::read(session, meta, job).await?) else {
+        return Ok(None);
+    };
+    let copy = progress_store::read_copy(session, meta, job).await?;
+    let intent = journal::pending(session, meta, job).await?;
+    let state = StandbyState {
+        instance: fence.instance,
+        commit_us,
+        incomplete: copy
+            .into_iter()
+            .filter(|row| !row.is_complete())
+            .map(|row| row.table)
+            .collect(),
+        unfinished_change: intent
+            .filter(|intent| !matches!(intent.attempt, Attempt::Asked { .. } | Attempt::Refused { .. }))
+            .map(|intent| intent.gtid),
+        runs_events,
+    };
+    Ok(Some((position, state)))
+}

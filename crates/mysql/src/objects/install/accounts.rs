@@ -1,0 +1,269 @@
+//! Creates and compares accounts. An existing account is never changed, and an account whose grants fail is dropped again, because with
+//! only some of its statements it may be stronger than the source's.
+
+use peer_replication::objects::{Account, GrantObject, InstallStage, ItemKind, ItemName, ItemResult, ObjectNeed};
+use peer_schema::printable::one_line;
+use peer_schema::quote;
+
+use crate::error::Error;
+use crate::objects::accounts;
+use crate::objects::install::{CONSENT, Installation};
+use crate::objects::programs::Lookup;
+
+/// The errors of CREATE USER whose messages are known not to quote the statement: a missing privilege, an existing account, and a
+/// malformed hash.
+const PRINTABLE_ERRORS: [u16; 3] = [1227, 1396, 1827];
+/// The errors of GRANT for a missing column, table and routine. A server keeps the privileges on a table that was dropped.
+const NO_SUCH_OBJECT: [u16; 3] = [1054, 1146, 1305];
+
+/// An account as it is to be on the target.
+pub(super) struct WantedAccount {
+    /// The name on the source.
+    item: ItemName,
+    account: Account,
+    grants: Vec<(GrantObject, String)>,
+    remarks: Vec<String>,
+    /// The target's account of this name, unless this run or an interrupted one has created it.
+    existing: Option<Account>,
+    /// Whether an interrupted run has already created it.
+    is_begun: bool,
+}
+
+/// Checks all accounts, and then creates the new ones if the stage allows it. Returns those that are still to be completed.
+pub(super) async fn create(run: &mut Installation<'_>) -> Result<Vec<WantedAccount>, Error> {
+    let mut wanted = Vec::new();
+    for original in &run.objects.accounts {
+        match check(run, original).await {
+            Ok(Ok(account)) => wanted.extend(account),
+            Ok(Err(reason)) => run.fail(&original.item(), reason),
+            Err(error) if error.is_missing_privilege() => {
+                run.report.lacks_privileges = true;
+                run.withhold(&original.item(), "the target's accounts cannot be read".to_owned());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    if matches!(run.plan.stage, InstallStage::Check | InstallStage::Standby) {
+        wanted.retain(|account| account.existing.is_some());
+    }
+    let mut created = Vec::new();
+    for account in wanted {
+        match create_one(run, &account).await? {
+            Some(reason) => run.fail(&account.item, reason),
+            None => created.push(account),
+        }
+    }
+    for account in created.iter().filter(|account| account.existing.is_none()) {
+        // A refusal is judged in `complete`, when the programs exist.
+        drop(grant(run, account).await?);
+    }
+    Ok(created)
+}
+
+/// Returns the reason if the account cannot be created, and `None` if nothing more can be done about it in this stage.
+async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<Option<WantedAccount>, String>, Error> {
+    let account = match original.translated(run.objects.server, run.server) {
+        Ok(account) => account,
+        Err(reason) => return Ok(Err(reason)),
+    };
+    if !run.plan.is_permitted {
+        return Ok(Ok(None));
+    }
+    let mut wanted = WantedAccount {
+        item: original.item(),
+        account,
+        grants: Vec::new(),
+        remarks: Vec::new(),
+        existing: None,
+        is_begun: false,
+    };
+    match accounts::read(run.session, wanted.account.name()).await? {
+        Lookup::Found(actual) if run.is_unfinished(&wanted.item) && actual.has_same_credentials(&wanted.account) => {
+            wanted.is_begun = true
+        }
+        Lookup::Found(actual) => {
+            wanted.existing = Some(*actual);
+            return Ok(Ok(Some(wanted)));
+        }
+        Lookup::Unreadable(reason) => return Ok(Err(format!("on the target, {reason}"))),
+        Lookup::Missing => {}
+    }
+    let has_partial_revokes = accounts::has_partial_revokes(run.session).await?;
+    let printed = wanted.account.create_statement(run.server);
+    match printed.and_then(|_| wanted.account.grant_statements(run.server, has_partial_revokes)) {
+        Ok(grants) => wanted.grants = grants,
+        Err(reason) => return Ok(Err(reason)),
+    }
+    wanted.remarks = wanted.account.remarks(has_partial_revokes);
+    if let Some(reason) = obstacle(run, &wanted.account).await? {
+        return Ok(Err(reason));
+    }
+    let lacking = run.grants.lacking(ObjectNeed::to_create(ItemKind::Account), "");
+    if let Some(lacking) = lacking.filter(|_| run.plan.stage == InstallStage::Check && run.plan.job.is_some()) {
+        run.report.lacks_privileges = true;
+        return Ok(Err(format!("the target's account lacks {lacking}")));
+    }
+    Ok(Ok(Some(wanted)))
+}
+
+/// Returns why a new account would not work on the target, or would be stronger than the user expects.
+async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Option<String>, Error> {
+    for plugin in account.plugins() {
+        let is_active = format!(
+            "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_NAME = {}",
+            quote::text(plugin)
+        );
+        if !run.session.exists(is_active).await? {
+            return Ok(Some(format!(
+                "the target lacks its authentication plugin {}; create the account there with its grants and another plugin",
+                one_line(plugin)
+            )));
+        }
+    }
+    let mut on_source = account.role_privileges.clone();
+    on_source.union(&account.namesake_privileges);
+    let inherited = accounts::inherited_by(run.session, account).await?;
+    if let Some(gained) = inherited.gained_over(&on_source.for_server(run.server)) {
+        return Ok(Some(format!(
+            "the target has its user name or one of its roles with more privileges, which it would gain: {gained}"
+        )));
+    }
+    // A role that the source calls harmless is not taken at its word.
+    let mut all = accounts::of_roles(run.session, account).await?;
+    all.union(account.privileges());
+    all.union(&account.role_privileges);
+    let administrative = all.administrative().filter(|_| !run.plan.allows_stronger_definers);
+    run.report.needs_consent |= administrative.is_some();
+    Ok(administrative.map(|privileges| {
+        format!("it would be an administrator of the target, with {privileges}; to create it all the same, add {CONSENT}")
+    }))
+}
+
+/// Returns why the server refused, if it did.
+async fn create_one(run: &mut Installation<'_>, wanted: &WantedAccount) -> Result<Option<String>, Error> {
+    if wanted.existing.is_some() || wanted.is_begun {
+        return Ok(None);
+    }
+    run.record(&wanted.item, wanted.account.digest(), String::new()).await?;
+    let Ok((sql, shown)) = wanted.account.create_statement(run.server) else {
+        return Ok(Some("it cannot be printed".to_owned()));
+    };
+    if wanted.account.is_public_role() {
+        return Ok(None);
+    }
+    let reason = match run.session.execute(sql).await {
+        Ok(_) => return Ok(None),
+        Err(Error::Server { code, .. }) if !PRINTABLE_ERRORS.contains(&code) => {
+            format!("the target refuses its CREATE USER statement with error {code}")
+        }
+        Err(error) => refusal(run, error, &shown)?,
+    };
+    run.records.forget(run.session, &wanted.item).await?;
+    Ok(Some(reason))
+}
+
+/// Runs all grants. Returns the objects that were left out because they do not exist, or why the server refused a statement.
+async fn grant(run: &mut Installation<'_>, wanted: &WantedAccount) -> Result<Result<Vec<String>, String>, Error> {
+    let mut missing = Vec::new();
+    let mut first_refusal = None;
+    for (object, sql) in &wanted.grants {
+        let Err(error) = run.session.execute(sql).await else {
+            continue;
+        };
+        if wanted.account.is_confined() && error.server_code().is_some_and(|code| NO_SUCH_OBJECT.contains(&code)) {
+            missing.push(one_line(&object.to_string()).into_owned());
+        } else {
+            first_refusal.get_or_insert(refusal(run, error, sql)?);
+        }
+    }
+    Ok(first_refusal.map_or(Ok(missing), Err))
+}
+
+fn refusal(run: &mut Installation<'_>, error: Error, statement: &str) -> Result<String, Error> {
+    let reason = match &error {
+        // GRANT reports a missing GRANT OPTION as a failed login.
+        _ if error.is_missing_privilege() || error.server_code() == Some(1045) => {
+            run.report.lacks_privileges = true;
+            "the account on the target must itself have these privileges WITH GRANT OPTION"
+        }
+        Error::Server { message, .. } => message.reveal(),
+        _ => return Err(error),
+    };
+    Ok(format!("the target refuses {}: {reason}", one_line(statement)))
+}
+
+/// Compares the existing accounts, and completes or drops the new ones.
+pub(super) async fn complete(run: &mut Installation<'_>, accounts: Vec<WantedAccount>) -> Result<(), Error> {
+    let mut created = Vec::new();
+    for wanted in accounts {
+        match &wanted.existing {
+            Some(actual) => {
+                let result = compare(run, &wanted, actual);
+                run.report.inventory.record(&wanted.item, result);
+            }
+            None => created.push(wanted),
+        }
+    }
+    // A role that is dropped is taken from the accounts that have it, so the others are granted again until none fails.
+    let mut complete = Vec::new();
+    while !created.is_empty() {
+        let count = created.len();
+        for wanted in created.drain(..) {
+            match grant(run, &wanted).await? {
+                Ok(missing) => complete.push((wanted, missing)),
+                Err(reason) => discard(run, &wanted, reason).await?,
+            }
+        }
+        if complete.len() < count {
+            created.extend(complete.drain(..).map(|(wanted, _)| wanted));
+        }
+    }
+    for (mut wanted, missing) in complete {
+        let Lookup::Found(actual) = accounts::read(run.session, wanted.account.name()).await? else {
+            run.fail(&wanted.item, "the target does not list it after its creation");
+            continue;
+        };
+        run.record(&wanted.item, wanted.account.digest(), actual.digest()).await?;
+        let remarks = missing
+            .iter()
+            .map(|object| format!("without its privileges on {object}, which the target lacks"));
+        wanted.remarks.extend(remarks);
+        run.report.inventory.record(&wanted.item, Ok(wanted.remarks.join("; ")));
+        run.report.created.push(wanted.item);
+    }
+    Ok(())
+}
+
+fn compare(run: &Installation<'_>, wanted: &WantedAccount, actual: &Account) -> ItemResult {
+    let digest = wanted.account.digest();
+    if actual.digest() == digest || run.records.originals(&wanted.item, &actual.digest()).contains(&digest) {
+        return Ok(String::new());
+    }
+    if !wanted.account.is_confined() {
+        let reason = "the target has this account with another password, other options or other privileges; to copy the source's, \
+            drop the account on the target first";
+        return Err(reason.to_owned());
+    }
+    let is_pending = |kind, schema: &str, name: &str| run.report.inventory.is_pending(&ItemName::new(kind, schema, name));
+    wanted.account.verify_substitute(actual, |object| match object {
+        GrantObject::Table(schema, name) => !is_pending(ItemKind::View, schema, name),
+        GrantObject::Function(schema, name) => !is_pending(ItemKind::Function, schema, name),
+        GrantObject::Procedure(schema, name) => !is_pending(ItemKind::Procedure, schema, name),
+        _ => true,
+    })
+}
+
+async fn discard(run: &mut Installation<'_>, wanted: &WantedAccount, mut reason: String) -> Result<(), Error> {
+    let sql = wanted.account.drop_statement(run.server);
+    match run.session.execute(&sql).await {
+        Ok(_) => run.records.forget(run.session, &wanted.item).await?,
+        Err(error) => {
+            reason += &format!(
+                "; drop the incomplete account yourself, because {}",
+                refusal(run, error, &sql)?
+            )
+        }
+    }
+    run.fail(&wanted.item, reason);
+    Ok(())
+}

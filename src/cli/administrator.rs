@@ -1,0 +1,192 @@
+//! An administrator's login to one of a job's servers, for the commands that need more than the job's account may do. The password goes
+//! only to the database, never to a peer.
+
+use std::path::PathBuf;
+
+use peer_flow::login::secrets::{SecretError, SecretStore};
+use peer_mysql::connector::{Connector, Database};
+use peer_mysql::cutover;
+use peer_mysql::cutover::takeover::ServerAccess;
+use peer_mysql::session::Session;
+use peer_replication::check::GrantStatement;
+use peer_replication::cutover::{ServerCommand, ServerReply};
+use peer_replication::diagnostic::Diagnostic;
+use peer_replication::ids::JobName;
+use peer_replication::job::database::{DatabaseSpec, Secret, address};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::objects::AccountName;
+use peer_replication::secret::SecretUse;
+use peer_schema::printable::one_line;
+use peer_schema::quote;
+
+use crate::cli::address::is_peer_configured;
+use crate::cli::client::{Client, PeerFlags};
+use crate::cli::database_url::DatabaseUrl;
+use crate::cli::login;
+use crate::cli::secret::{self, SecretLocation};
+use crate::commands::arguments::{AdminLogin, read_job};
+use crate::commands::error::CommandError;
+use crate::commands::inspect::show::Show;
+use crate::telemetry::terminal;
+
+pub(super) struct Administrator<'a> {
+    spec: &'a JobSpec,
+    task: Task,
+    database: Database,
+}
+
+/// Returns `source` or `target`.
+pub(super) fn side_of(task: Task) -> &'static str {
+    match task {
+        Task::Source => "source",
+        Task::Sink => "target",
+    }
+}
+
+/// Returns a job of the cluster, without its passwords.
+pub(super) fn job_spec(client: &Client, job: &JobName) -> Result<JobSpec, CommandError> {
+    read_job(&client.run(&Show { job: job.clone() })?.text)?.single("this command")
+}
+
+/// Logs in as an administrator to the server of a job's `task`, which is at `server`.
+pub(super) async fn log_in(
+    connector: &Connector,
+    server: &DatabaseSpec,
+    task: Task,
+    admin: &AdminLogin,
+) -> Result<(Database, Session), CommandError> {
+    let mut url = DatabaseUrl {
+        user: admin.admin_user.clone(),
+        ..DatabaseUrl::from_database(server, &admin.trust_server)
+    };
+    url.user = (url.user.clone())
+        .or_else(|| login::default_user(&url))
+        .or(Some("root".to_owned()));
+    login::log_in(connector, &url, side_of(task)).await
+}
+
+impl<'a> Administrator<'a> {
+    /// `server` is the host and port of the job's source or target.
+    pub(super) async fn log_in(
+        spec: &'a JobSpec,
+        task: Task,
+        server: &(String, u16),
+        admin: &AdminLogin,
+    ) -> Result<Self, CommandError> {
+        let (database, session) = log_in(&Connector::for_command(), &spec.database(task).at(server), task, admin).await?;
+        session.close().await;
+        Ok(Self { spec, task, database })
+    }
+
+    pub(super) fn database(&self) -> &Database {
+        &self.database
+    }
+
+    pub(super) async fn connect(&self) -> Result<Session, CommandError> {
+        Session::connect(&self.database).await.map_err(CommandError::failed)
+    }
+
+    /// Runs the grants that apply to this server for every account with the user name of the job's own. Returns the statements.
+    pub(super) async fn grant(&self, account: &str, statements: &[GrantStatement]) -> Result<Vec<String>, CommandError> {
+        let mut session = self.connect().await?;
+        let server = session.flavor().server();
+        let user = &self.spec.database(self.task).user;
+        // On MySQL 5.7 and MariaDB, GRANT would create a missing account, without a password.
+        let sql = format!(
+            "SELECT host FROM mysql.user WHERE user = {} AND host <> ''",
+            quote::text(user)
+        );
+        let mut granted = Vec::new();
+        for host in session.rows::<String>(sql).await.map_err(CommandError::failed)? {
+            let grantee = AccountName::new(user, host).quoted(server);
+            let applicable = statements.iter().filter(|statement| statement.is_for(server.into()));
+            for sql in applicable.filter_map(|statement| Some(format!("{}{grantee}", statement.sql.strip_suffix(account)?))) {
+                session.execute(&sql).await.map_err(CommandError::failed)?;
+                granted.push(sql);
+            }
+        }
+        session.close().await;
+        Ok(granted)
+    }
+
+    /// Allows more uses of the job's secret for this server on this machine. Returns a sentence for the operator, unless the password is
+    /// in the job's definition.
+    pub(super) fn allow_secret(&self, peer: &PeerFlags, uses: &[SecretUse]) -> Option<String> {
+        let Secret::Named(name) = &self.spec.database(self.task).password else {
+            return None;
+        };
+        let listed = uses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let command = format!("`peer secret allow {} --use {listed}`", one_line(name));
+        let allowed = secret_store(peer)
+            .ok()
+            .map(|store| allow_for(&store, name, self.database.spec(), uses));
+        Some(match allowed {
+            Some(Ok(())) => format!("Ran {command} on this machine. Run it on the other peers that store the secret."),
+            _ => format!("Run {command} on the peers that store the secret."),
+        })
+    }
+}
+
+/// A job's definition comes from the cluster, so it must not be able to widen the secret of another server.
+fn allow_for(store: &SecretStore, name: &str, server: &DatabaseSpec, uses: &[SecretUse]) -> Result<(), SecretError> {
+    store.password(name, &address(server), |name| std::env::var(name).ok())?;
+    store.allow(name, uses, &[]).map(drop)
+}
+
+impl ServerAccess for Administrator<'_> {
+    async fn run(&mut self, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
+        let reply = cutover::run_command(&self.database, self.spec, order, true).await;
+        reply.map_err(|error| error.diagnostic())
+    }
+}
+
+/// Returns the secrets in the folder that `--address` names, or else those that `peer secret` would use. If that finds no peer, as in
+/// another working directory, the running peer is asked for its folder.
+pub(super) fn secret_store(peer: &PeerFlags) -> Result<SecretStore, CommandError> {
+    let store_in = |data_dir| secret::store(&SecretLocation { config: None, data_dir });
+    // clap also fills `address` from PEER_ADDRESS, which must not override PEER_DATA_DIR here.
+    let is_from_flag = peer.address != std::env::var("PEER_ADDRESS").ok();
+    let folder = peer
+        .address
+        .as_ref()
+        .map(PathBuf::from)
+        .filter(|path| is_from_flag && path.is_dir());
+    match store_in(folder) {
+        Err(error) if !is_peer_configured() => {
+            let data_dir = Client::new(peer)?.local_data_dir().ok_or(error)?;
+            store_in(Some(data_dir))
+        }
+        store => store,
+    }
+}
+
+/// Prints each step of a command when it is done, and keeps them for the JSON result.
+pub(super) struct StepLog {
+    is_json: bool,
+    pub steps: Vec<String>,
+}
+
+impl StepLog {
+    pub(super) fn new(is_json: bool) -> Self {
+        Self {
+            is_json,
+            steps: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, step: impl Into<String>) {
+        let step = step.into();
+        if self.is_json {
+            terminal::eprint_line(&step);
+        } else {
+            terminal::print_line(&step);
+        }
+        self.steps.push(step);
+    }
+
+    pub(super) fn extend(&mut self, steps: impl IntoIterator<Item = String>) {
+        for step in steps {
+            self.add(step);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! `peer switch --prepare`: gives the job's accounts and secrets what a switch needs, and changes the settings of the target that the
+//! switch's check asks for. Every statement is printed.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use peer_cluster::cutover::TargetSetting;
+use peer_replication::check::{GrantRequirement, JobGrants};
+use peer_replication::job::database::address;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::secret::SecretUse;
+use peer_schema::printable::one_line;
+
+use crate::cli::administrator::{Administrator, StepLog, job_spec, side_of};
+use crate::cli::client::{Client, PeerFlags};
+use crate::cli::poll::poll;
+use crate::cli::runtime::command_runtime;
+use crate::commands::error::CommandError;
+use crate::commands::inspect::status::Status;
+use crate::commands::job::switch::{Switch, SwitchView};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the job may take to log in again after a change of the target's settings.
+const RECOVERY_POLLS: u32 = 100;
+
+/// `sides` is `both`, `source` or `target`. Returns the result of the check, which follows once the target is prepared.
+pub(super) fn run(switch: &Switch, sides: &str, peer: &PeerFlags, is_json: bool) -> Result<Option<SwitchView>, CommandError> {
+    let client = Client::new(peer)?;
+    let spec = job_spec(&client, switch.job())?;
+    spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
+    let JobGrants { source, target } = JobGrants::for_switch(&spec);
+    let optional = Vec::from_iter((switch.has_objects() || spec.keeps_objects()).then_some(GrantRequirement::Objects));
+    let mut log = StepLog::new(is_json);
+    command_runtime()?.block_on(async {
+        let mut planned = Vec::new();
+        for (task, grants, role) in [
+            (Task::Source, source, SecretUse::Write),
+            (Task::Sink, target, SecretUse::Read),
+        ] {
+            if ["both", side_of(task)].contains(&sides) {
+                let statements = grants.to_apply(&optional).map_err(CommandError::invalid)?;
+                planned.push((task, log_in(&spec, task, switch).await?, grants.account, statements, role));
+            }
+        }
+        for (_, server, account, statements, role) in &planned {
+            log.add(format!("-- On {}:", one_line(&address(server.database().spec()))));
+            let granted = server.grant(account, statements).await?;
+            log.extend(granted.iter().map(|sql| format!("{};", one_line(sql))));
+            log.extend(server.allow_secret(peer, &[*role, SecretUse::Switch]));
+        }
+        let Some((_, target, ..)) = planned.iter().find(|(task, ..)| *task == Task::Sink) else {
+            log.add(format!(
+                "Next, in the target's site: peer switch {} --prepare=target",
+                spec.name
+            ));
+            return Ok(None);
+        };
+        let (_, view) = client.fetch(&switch.check_command()).await?;
+        if view.target_settings.is_empty() {
+            return Ok(Some(view));
+        }
+        log.extend(change_settings(target, &view.target_settings).await?);
+        await_job(&client, &spec).await?;
+        Ok(Some(client.fetch(&switch.check_command()).await?.1))
+    })
+}
+
+async fn log_in<'a>(spec: &'a JobSpec, task: Task, switch: &Switch) -> Result<Administrator<'a>, CommandError> {
+    let server = spec.database(task);
+    if server.group().is_some() {
+        let fix = format!(
+            "run the output of `peer grants {} --switch` on the group's primary",
+            spec.name
+        );
+        return Err(CommandError::local(side_of(task), "a database group", "", &fix));
+    }
+    Administrator::log_in(spec, task, &(server.host.clone(), server.port), switch.admin_login()).await
+}
+
+/// Returns the statements.
+async fn change_settings(target: &Administrator<'_>, settings: &[TargetSetting]) -> Result<Vec<String>, CommandError> {
+    let mut session = target.connect().await?;
+    let scope = if session.flavor().can_persist() { "PERSIST" } else { "GLOBAL" };
+    let mut statements = vec![format!("-- On {}:", one_line(&address(target.database().spec())))];
+    for setting in settings {
+        let sql = format!("SET {scope} {setting} = ON");
+        session.execute(&sql).await.map_err(CommandError::failed)?;
+        statements.push(sql + ";");
+    }
+    session.close().await;
+    Ok(statements)
+}
+
+/// Waits for a while until the job is up to date. If it is not, the check says so.
+async fn await_job(client: &Client, spec: &JobSpec) -> Result<(), CommandError> {
+    let status = Status { job: spec.name.clone() };
+    let mut polls = 0;
+    poll(POLL_INTERVAL, POLL_INTERVAL, async || {
+        polls += 1;
+        let is_over = polls >= RECOVERY_POLLS || client.fetch(&status).await?.1.health.caught_up;
+        Ok(if is_over {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    })
+    .await
+}

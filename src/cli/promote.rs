@@ -1,0 +1,303 @@
+//! `peer promote`: the steps on the target, which run with an administrator's login (docs/algorithms/promotion.md).
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+use peer_cluster::cutover::{CutoverPhase, promotion_refused};
+use peer_mysql::cutover::takeover::{ServerAccess, install_objects, load_objects, raise_counters};
+use peer_replication::check::JobGrants;
+use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::objects::{InstallReport, InstallStage, Inventory, ItemFilter, ItemOutcome, ObjectSet};
+use peer_replication::secret::SecretUse;
+use peer_replication::stream::TransactionSet;
+use peer_replication::text::wall_time::rfc3339;
+use peer_schema::printable::{abbreviated_list, one_line};
+
+use crate::cli::administrator::{Administrator, StepLog, job_spec};
+use crate::cli::client::{Client, PeerFlags};
+use crate::cli::output::{is_confirmed, print_view};
+use crate::cli::runtime::command_runtime;
+use crate::commands::error::CommandError;
+use crate::commands::job::promote::{Promote, PromoteView, PromotionPlan, PromotionStep, no_stored_objects, require_progress};
+use crate::telemetry::terminal;
+
+/// How long a step is repeated while a session on the target keeps a table locked. Each attempt makes readers wait for a second.
+const LOCK_PATIENCE: Duration = Duration::from_secs(15);
+
+struct Promotion<'a> {
+    command: &'a Promote,
+    spec: &'a JobSpec,
+    client: &'a Client,
+    target: Administrator<'a>,
+    plan: PromotionPlan,
+    log: StepLog,
+}
+
+pub(super) fn run(command: &Promote, peer: &PeerFlags, is_json: bool) -> Result<(), CommandError> {
+    let client = Client::new(peer)?;
+    let spec = job_spec(&client, &command.job)?;
+    let mut view = client.run(&with_step(command, PromotionStep::Plan))?;
+    let plan = view
+        .plan
+        .take()
+        .ok_or_else(|| client.not_a_peer("an answer without a plan"))?;
+    let mut log = StepLog::new(is_json);
+    if view.phase == Some(CutoverPhase::Done) {
+        log.add(format!("{} has already been promoted.", view.target));
+    } else {
+        log = command_runtime()?.block_on(async {
+            let mut promotion = Promotion {
+                target: Administrator::log_in(&spec, Task::Sink, &plan.target, &command.admin).await?,
+                command,
+                spec: &spec,
+                client: &client,
+                plan,
+                log,
+            };
+            Box::pin(promotion.run(&mut view, peer)).await.map(|()| promotion.log)
+        })?;
+    }
+    if is_json {
+        view.steps = log.steps;
+        print_view(&view, is_json);
+    }
+    Ok(())
+}
+
+fn with_step(command: &Promote, step: PromotionStep) -> Promote {
+    Promote {
+        step: Some(step),
+        ..command.clone()
+    }
+}
+
+impl Promotion<'_> {
+    async fn run(&mut self, view: &mut PromoteView, peer: &PeerFlags) -> Result<(), CommandError> {
+        self.log.extend(std::mem::take(&mut view.steps));
+        if view.phase.is_none() || self.command.check {
+            let summary = self.check().await.map_err(CommandError::failed)?;
+            if self.command.check {
+                self.log.add(summary);
+                self.log.add(format!("Checked: {} could take over.", view.target));
+                return Ok(());
+            }
+            self.confirm(&view.target, &summary)?;
+            if !self.command.yes {
+                // The source may have returned while the operator was deciding.
+                self.client.fetch(&with_step(self.command, PromotionStep::Plan)).await?;
+            }
+        }
+        let (_, begun) = self.client.fetch(&with_step(self.command, PromotionStep::Begin)).await?;
+        self.plan = begun.plan.ok_or_else(|| self.client.not_a_peer("an answer without a plan"))?;
+        let unfinished = |fault: Diagnostic| {
+            CommandError::failed(
+                fault.with_detail("the job is stopped for good, and the promotion continues when you run it again"),
+            )
+        };
+        let (position, state) = self.take_over(&view.target).await.map_err(unfinished)?;
+        self.log.add(completeness(&position, &state, &self.plan));
+        if let Err(error) = self.prepare_failback(peer).await {
+            let job = &self.spec.name;
+            self.log.add(format!(
+                "Note: the job's account could not be prepared for a failback ({}). Before `peer rejoin`, run `peer switch {job} \
+                 --prepare=target`.",
+                error.faults.one_line()
+            ));
+        }
+        self.client
+            .fetch(&with_step(self.command, PromotionStep::Finish(position)))
+            .await?;
+        view.phase = Some(CutoverPhase::Done);
+        self.log.add(format!(
+            "When the old site is back, keep applications away from {}, and run `peer rejoin {}` there.",
+            view.source, self.spec.name
+        ));
+        Ok(())
+    }
+
+    /// Finds everything that would stop the promotion, and changes nothing. Returns a sentence on what the target has.
+    async fn check(&mut self) -> Result<String, Diagnostic> {
+        let (position, state) = self.read_progress().await?;
+        let objects = self.objects(&state).await?;
+        let report = self.install(&objects, InstallStage::Check).await?;
+        self.require_complete(&report)?;
+        let accounts = objects.accounts.iter().map(|account| account.item());
+        let accounts = accounts.filter(|item| report.inventory.is_pending(item));
+        let accounts: Vec<String> = accounts.map(|item| one_line(&item.name).into_owned()).collect();
+        if !accounts.is_empty() {
+            let list = abbreviated_list(&accounts);
+            self.log.add(format!(
+                "These accounts are to be created, with privileges only on the job's schemas: {list}."
+            ));
+        }
+        let summary = report.inventory.summary(ItemOutcome::Pending);
+        if !summary.is_empty() {
+            self.log.add(format!("To be created: {summary}."));
+        }
+        if !state.runs_events && !objects.enabled_events().is_empty() {
+            self.log
+                .add("Note: event_scheduler is off on the target, so the events will not run until you turn it on.");
+        }
+        Ok(completeness(&position, &state, &self.plan))
+    }
+
+    fn confirm(&self, target: &str, summary: &str) -> Result<(), CommandError> {
+        terminal::eprint_line(&self.plan.warning);
+        if self.command.yes {
+            return Ok(());
+        }
+        terminal::eprint_line(summary);
+        let question = format!("stop job `{}` for good, and make {target} the primary?", self.spec.name);
+        let found = if !std::io::stdin().is_terminal() {
+            "cannot ask for confirmation, because standard input is not a terminal"
+        } else if is_confirmed(&question) {
+            return Ok(());
+        } else {
+            "not confirmed"
+        };
+        let fix = Action::manual("make sure that no application writes to the source").then(Action::rerun(&["--yes"]));
+        let fault = promotion_refused(&self.spec.name, found, fix).with_detail("nothing was changed");
+        Err(CommandError::failed(fault))
+    }
+
+    /// Runs the steps that a switch runs after its decision. Returns what the target has of the source.
+    async fn take_over(&mut self, address: &str) -> Result<(TransactionSet, StandbyState), Diagnostic> {
+        let retire = ServerCommand::Retire(self.plan.job.clone(), self.plan.instance.clone());
+        self.target.run(&retire).await?;
+        self.log.add(format!("Fenced job {} for good.", self.spec.name));
+        let (position, state) = self.read_progress().await?;
+        let objects = self.objects(&state).await?;
+        let terms = CutoverParams {
+            id: self.plan.id.clone(),
+            events: objects.enabled_events(),
+            ..CutoverParams::default()
+        };
+        // Once the target has been opened, its objects and counters belong to the applications.
+        if self
+            .target
+            .run(&ServerCommand::Prepare(terms.clone()))
+            .await?
+            .is_committed
+            .is_none()
+        {
+            let began = Instant::now();
+            while let Err(fault) = self.activate(&objects).await {
+                if fault.code != ErrorCode::LockConflict {
+                    return Err(fault);
+                }
+                if began.elapsed() > LOCK_PATIENCE {
+                    let fix = Action::manual("end the transaction on the target that uses the table").then(Action::rerun(&[]));
+                    return Err(promotion_refused(&self.spec.name, fault.one_line(), fix));
+                }
+            }
+        }
+        self.target.run(&ServerCommand::Open(terms)).await?;
+        self.log.add(format!("Opened {address}: point the applications to it."));
+        Ok((position, state))
+    }
+
+    async fn activate(&mut self, objects: &ObjectSet) -> Result<(), Diagnostic> {
+        let report = self.install(objects, InstallStage::Takeover).await?;
+        self.require_complete(&report)?;
+        let raised = raise_counters(&mut self.target, objects.counters.clone()).await?;
+        self.log.extend(report.inventory.details(ItemOutcome::Verified));
+        let summary = report.inventory.summary(ItemOutcome::Verified);
+        if !summary.is_empty() {
+            self.log.add(format!("Verified on the target: {summary}."));
+        }
+        if raised > 0 {
+            self.log.add(format!(
+                "Raised {raised} of its AUTO_INCREMENT counters to the source's last known values."
+            ));
+        }
+        Ok(())
+    }
+
+    async fn read_progress(&mut self) -> Result<(TransactionSet, StandbyState), Diagnostic> {
+        let reply = self.target.run(&ServerCommand::ReadProgress(self.plan.job.clone())).await?;
+        let state = require_progress(reply.standby, &self.spec.name, &self.plan.instance)?;
+        Ok((reply.executed, state))
+    }
+
+    /// Returns the stored objects without those that are excluded. Each incomplete table is listed as unreadable.
+    async fn objects(&mut self, state: &StandbyState) -> Result<ObjectSet, Diagnostic> {
+        let job = &self.spec.name;
+        let mut objects = match &self.plan.objects_key {
+            _ if self.command.no_objects || !self.spec.keeps_objects() => ObjectSet::default(),
+            None => return Err(no_stored_objects(job)),
+            Some(key) => match load_objects(&mut self.target, &self.plan.job, key).await {
+                Err(fault) if fault.code == ErrorCode::StandbyIncomplete => {
+                    return Err(promotion_refused(job, fault.found, no_stored_objects(job).fix));
+                }
+                loaded => loaded?,
+            },
+        };
+        objects.unreadable.extend(state.obstacles());
+        let filter = ItemFilter::excluding(&self.command.exclude);
+        let items = objects.inventory();
+        let items = items.items().iter().map(|item| (item.name.clone(), None));
+        if let Some(pattern) = filter.unmatched(&Inventory::new(items, &filter)).first() {
+            let found = format!("the pattern `{}` matches nothing that the promotion needs", one_line(pattern));
+            return Err(promotion_refused(job, found, "correct --exclude"));
+        }
+        objects.exclude(&filter);
+        Ok(objects)
+    }
+
+    async fn install(&mut self, objects: &ObjectSet, stage: InstallStage) -> Result<InstallReport, Diagnostic> {
+        let allows_stronger = self.command.allow_stronger_definers;
+        install_objects(&mut self.target, &self.plan.job, objects, stage, allows_stronger).await
+    }
+
+    fn require_complete(&self, report: &InstallReport) -> Result<(), Diagnostic> {
+        let failed = report.inventory.with_outcome(ItemOutcome::Failed).next();
+        let Some((first, found)) = failed.zip(report.inventory.failures()) else {
+            return Ok(());
+        };
+        let fix = if report.needs_trusted_creators {
+            Action::sql("SET GLOBAL log_bin_trust_function_creators = ON").on(Side::Target)
+        } else if report.needs_consent {
+            Action::rerun(&["--allow-stronger-definers"])
+                .note("The source's code then runs with the definers' privileges on the target.")
+        } else {
+            let pattern = first.name.pattern();
+            Action::manual("correct the cause").note(format!(
+                "If you cannot, take over without the item, as with --exclude '{pattern}'."
+            ))
+        };
+        Err(promotion_refused(&self.spec.name, found, fix))
+    }
+
+    /// Lets the job's account on the new primary read it, so that `peer rejoin` needs only the old site.
+    async fn prepare_failback(&mut self, peer: &PeerFlags) -> Result<(), CommandError> {
+        let grants = JobGrants::for_failback(self.spec).target;
+        let statements = grants.to_apply(&[]).map_err(CommandError::invalid)?;
+        self.target.grant(&grants.account, &statements).await?;
+        self.log
+            .add("Granted the job's account the privileges to read the new primary.");
+        let uses: &[SecretUse] = if self.spec.keeps_accounts() {
+            &[SecretUse::Read, SecretUse::Switch]
+        } else {
+            &[SecretUse::Read]
+        };
+        self.log.extend(self.target.allow_secret(peer, uses));
+        Ok(())
+    }
+}
+
+/// Says up to where the target has the source's transactions.
+fn completeness(position: &TransactionSet, state: &StandbyState, plan: &PromotionPlan) -> String {
+    let last_commit = (state.commit_us > 0).then(|| rfc3339(state.commit_us / 1000));
+    let until = match last_commit.unwrap_or_default().max(plan.complete_at.clone()) {
+        time if time.is_empty() => position.to_string(),
+        time => format!("{time} ({position})"),
+    };
+    let mut text =
+        format!("The target has every transaction that the source committed up to {until}. Later ones may be missing.");
+    if let Some(transaction) = &state.unfinished_change {
+        text += &format!(" The schema change {transaction} may be partly applied.");
+    }
+    text
+}

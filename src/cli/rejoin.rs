@@ -1,0 +1,287 @@
+//! `peer rejoin`: the steps on the old source, which run with an administrator's login, and the files that they write
+//! (docs/algorithms/promotion.md#rejoin).
+
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use peer_cluster::cutover::promotion_refused;
+use peer_mysql::cutover::rejoin::{SavedTransactions, hand_over_programs, save_transactions};
+use peer_mysql::cutover::takeover::{ServerAccess, read_objects};
+use peer_replication::check::JobGrants;
+use peer_replication::cutover::failback::failback;
+use peer_replication::cutover::{CutoverParams, ServerCommand};
+use peer_replication::diagnostic::{Action, Diagnostic};
+use peer_replication::ids::JobName;
+use peer_replication::job::database::format_address;
+use peer_replication::job::{JobSpec, StartPoint, Task};
+use peer_replication::objects::{ObjectKind, ObjectSet};
+use peer_replication::secret::SecretUse;
+use peer_replication::stream::TransactionSet;
+use peer_replication::verify::{Repair, VerifyReport};
+use peer_schema::printable::abbreviated_list;
+use peer_schema::sql::name::TableName;
+use tempfile::NamedTempFile;
+use tokio::runtime::Runtime;
+
+use crate::cli::administrator::{Administrator, StepLog, job_spec};
+use crate::cli::client::{Client, PeerFlags};
+use crate::cli::resync::export;
+use crate::cli::runtime::command_runtime;
+use crate::cli::watch;
+use crate::commands::error::CommandError;
+use crate::commands::inspect::verify::Verify;
+use crate::commands::job::rejoin::{Rejoin, RejoinStep, RejoinView};
+use crate::commands::job::submit::{SubmitResult, SubmitView};
+use crate::commands::text::plural;
+use crate::telemetry::terminal;
+
+/// How long the command follows the failback job's resynchronization. The job continues without it.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+struct Return<'a> {
+    command: &'a Rejoin,
+    spec: &'a JobSpec,
+    client: &'a Client,
+    runtime: Runtime,
+    plan: RejoinView,
+    log: StepLog,
+    files: Vec<PathBuf>,
+}
+
+pub(super) fn run(command: &Rejoin, peer: &PeerFlags, is_json: bool) -> Result<u8, CommandError> {
+    let client = Client::new(peer)?;
+    let spec = job_spec(&client, &command.job)?;
+    let mut run = Return {
+        plan: client.run(&with_step(command, RejoinStep::Plan))?,
+        command,
+        spec: &spec,
+        client: &client,
+        runtime: command_runtime()?,
+        log: StepLog::new(is_json),
+        files: Vec::new(),
+    };
+    let position = match run.plan.rejoined_at.clone() {
+        Some(position) => position,
+        None => run.save(peer)?,
+    };
+    let finished = client.run(&with_step(command, RejoinStep::Finish(position)))?;
+    let back = &finished.failback;
+    run.log.add(format!(
+        "The failback job {back} is making the old source equal to the new primary."
+    ));
+    if is_json {
+        let result = serde_json::json!({ "name": finished.name, "failback": back, "files": run.files, "steps": run.log.steps });
+        terminal::print_line(&result.to_string());
+        return Ok(0);
+    }
+    let submitted = SubmitView {
+        name: back.0.clone(),
+        incarnation: finished.failback_incarnation,
+        version: 1,
+        result: SubmitResult::Unchanged,
+        ..SubmitView::default()
+    };
+    watch::follow(&client, &submitted, FOLLOW_TIMEOUT, false, |_| {
+        Ok(format!(
+            "The old source follows the new primary. To return the applications, run `peer switch {back} --prepare`, and then \
+             `peer switch {back}`."
+        ))
+    })
+}
+
+fn with_step(command: &Rejoin, step: RejoinStep) -> Rejoin {
+    Rejoin {
+        step: Some(step),
+        ..command.clone()
+    }
+}
+
+impl Return<'_> {
+    /// Saves everything that only the old source has, and returns that server's position.
+    fn save(&mut self, peer: &PeerFlags) -> Result<TransactionSet, CommandError> {
+        let logging_in = Administrator::log_in(self.spec, Task::Source, &self.plan.source, &self.command.admin);
+        let mut source = self.runtime.block_on(logging_in)?;
+        let transactions = self.unused_path("transactions.jsonl");
+        let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
+        let (objects, tables) = self
+            .runtime
+            .block_on(close(&mut source, &self.spec.name, &self.plan.id))
+            .map_err(CommandError::failed)?;
+        let (host, port) = &self.plan.source;
+        self.log.add(format!(
+            "Made {} read-only, with all its schemas.",
+            format_address(host, *port)
+        ));
+        let saved = self.save_transactions(&source, draft, transactions)?;
+        self.save_programs(&objects)?;
+        self.runtime.block_on(prepare(&source, self.spec, &objects))?;
+        self.log
+            .add("Granted the job's account the privileges to write to it, dropped its triggers and disabled its events.");
+        self.log.extend(source.allow_secret(peer, &[SecretUse::Write]));
+        self.client.run(&with_step(self.command, RejoinStep::Begin))?;
+        self.save_rows(&saved, &tables)?;
+        // An account that `read_only` does not stop may have written in the meantime.
+        let mut discarded = std::io::sink();
+        let later = save_transactions(source.database(), self.spec, &saved.end, &mut discarded);
+        let later = self.runtime.block_on(later).map_err(CommandError::failed)?;
+        if later.row_changes + later.table_statements > 0 {
+            let fix = Action::manual("stop the client that writes to it").then(Action::rerun(&[]));
+            return Err(self.refusal("the old source is still being written to, despite read_only", fix));
+        }
+        Ok(later.end)
+    }
+
+    fn save_transactions(
+        &mut self,
+        source: &Administrator<'_>,
+        draft: NamedTempFile,
+        path: PathBuf,
+    ) -> Result<SavedTransactions, CommandError> {
+        let mut out = BufWriter::new(draft);
+        let saving = save_transactions(source.database(), self.spec, &self.plan.position, &mut out);
+        let saved = self.runtime.block_on(saving).map_err(CommandError::failed)?;
+        let draft = out.into_inner().map_err(std::io::IntoInnerError::into_error);
+        (draft.and_then(|draft| export::publish(draft, &path))).map_err(|error| export::unwritable(&path, &error))?;
+        self.log.add(format!(
+            "Saved {} that never arrived, with {}, to {}.",
+            plural(saved.transactions, "transaction"),
+            plural(saved.row_changes, "row change"),
+            path.display()
+        ));
+        if let Some(gap) = &saved.gap {
+            self.log.add(format!(
+                "Note: that file is incomplete: {gap}. The differing rows are saved too."
+            ));
+        } else if saved.table_statements > 0 {
+            self.log
+                .add("Note: that file has statements that changed tables, and may lack earlier changes of those tables.");
+        }
+        self.files.push(path);
+        Ok(saved)
+    }
+
+    fn save_programs(&mut self, objects: &ObjectSet) -> Result<(), CommandError> {
+        if objects.programs.is_empty() {
+            return Ok(());
+        }
+        let path = self.unused_path("programs.sql");
+        let write = || {
+            let mut draft = export::create_draft(&path)?;
+            for program in &objects.programs {
+                writeln!(draft, "{}", program.script(objects.server))?;
+            }
+            export::publish(draft, &path)
+        };
+        write().map_err(|error| export::unwritable(&path, &error))?;
+        self.log
+            .add(format!("Saved its views and stored programs to {}.", path.display()));
+        self.files.push(path);
+        Ok(())
+    }
+
+    /// Saves the old source's version of every row that the failback job would change or delete. Only this finds unlogged writes.
+    fn save_rows(&mut self, saved: &SavedTransactions, tables: &[TableName]) -> Result<(), CommandError> {
+        let path = self.unused_path("rows.jsonl");
+        let verify = Verify {
+            job: self.plan.failback.clone(),
+            sample: 1,
+            repair: Repair::Dry,
+            ..Verify::default()
+        };
+        export::end_abandoned(self.client, &verify)?;
+        let report = export::run(self.client, verify, &path)?.report.unwrap_or_default();
+        let rows = plural(report.differences(), "differing row");
+        self.log.add(format!(
+            "Saved {rows} to {}; `target` is the old source's version.",
+            path.display()
+        ));
+        self.files.push(path);
+        let unsaved = unsaved_tables(&report, saved, tables);
+        if unsaved.is_empty() {
+            return Ok(());
+        }
+        let found = format!(
+            "the rows of {} cannot be compared, and the binary log does not have all their changes",
+            abbreviated_list(&unsaved)
+        );
+        let fix =
+            Action::manual("move these tables to another schema on the old source, with RENAME TABLE").then(Action::rerun(&[]));
+        Err(self.refusal(&found, fix.note("The failback job then copies them anew.")))
+    }
+
+    /// Returns a path for `JOB-name` that does not exist. A repeated run gets `JOB-2-name`.
+    fn unused_path(&self, name: &str) -> PathBuf {
+        let directory = self.command.output.as_deref().unwrap_or(Path::new("."));
+        let path = |number: u32| match number {
+            1 => directory.join(format!("{}-{name}", self.spec.name)),
+            _ => directory.join(format!("{}-{number}-{name}", self.spec.name)),
+        };
+        let mut paths = (1..u32::MAX).map(path);
+        paths.find(|path| path.symlink_metadata().is_err()).unwrap_or_default()
+    }
+
+    fn refusal(&self, found: &str, fix: Action) -> CommandError {
+        CommandError::failed(promotion_refused(&self.spec.name, found, fix).with_detail("no row of the old source was changed"))
+    }
+}
+
+/// Returns the tables of which the old source may have values that are in neither file.
+fn unsaved_tables(report: &VerifyReport, saved: &SavedTransactions, existing: &[TableName]) -> Vec<String> {
+    let is_log_complete = saved.gap.is_none() && saved.table_statements == 0;
+    let unsaved = report.tables.iter().filter(|table| {
+        let is_compared = table.is_complete() && (saved.gap.is_none() || table.definition_differences.is_empty());
+        !is_log_complete && !is_compared && existing.iter().any(|name| name.to_string() == table.target)
+    });
+    unsaved.map(|table| table.target.clone()).collect()
+}
+
+/// Closes the old source to applications, and returns its programs and tables. `id` is that of the promotion.
+async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<(ObjectSet, Vec<TableName>), Diagnostic> {
+    let (objects, _) = read_objects(source, false).await?;
+    let survey = source
+        .run(&ServerCommand::Survey(objects.schemas.keys().cloned().collect()))
+        .await?
+        .survey;
+    if survey.is_replica {
+        let found = "the old source is a running replica, and read_only does not stop replicated writes";
+        return Err(promotion_refused(job, found, "run STOP REPLICA on the old source"));
+    }
+    let unreadable = objects
+        .unreadable
+        .iter()
+        .find(|(item, _)| item.kind == ObjectKind::Trigger.into());
+    if let Some((trigger, reason)) = unreadable {
+        let found = format!("{trigger} cannot be saved: {reason}");
+        return Err(promotion_refused(
+            job,
+            found,
+            "save and drop the trigger on the old source yourself",
+        ));
+    }
+    let terms = CutoverParams {
+        id: id.to_owned(),
+        events: objects.enabled_events(),
+        // Any account could otherwise write through a routine whose definer is an administrator.
+        uses_offline_mode: survey.limited_flavor.is_none()
+            && survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event),
+        ..CutoverParams::default()
+    };
+    source.run(&ServerCommand::Rejoin(terms)).await?;
+    Ok((objects, survey.tables))
+}
+
+/// Makes the old source a target for the failback job.
+async fn prepare(source: &Administrator<'_>, spec: &JobSpec, objects: &ObjectSet) -> Result<(), CommandError> {
+    let grants = JobGrants::for_failback(spec).source;
+    source
+        .grant(&grants.account, &grants.to_apply(&[]).map_err(CommandError::invalid)?)
+        .await?;
+    let mut session = source.connect().await?;
+    let back = failback(spec, StartPoint::Snapshot);
+    hand_over_programs(&mut session, &back, objects)
+        .await
+        .map_err(CommandError::failed)?;
+    session.close().await;
+    Ok(())
+}

@@ -1,0 +1,385 @@
+//! `promote`: makes a job's target the primary without its source (docs/guides/losing-a-site.md).
+//!
+//! The steps on the target need an administrator's login, which no peer has, so `cli::promote` runs them. This command decides whether
+//! they may run, and records their beginning and their end in the job table.
+
+use std::time::Duration;
+
+use clap::Args;
+use peer_cluster::access::Role;
+use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused};
+use peer_cluster::job_table::JobRecord;
+use peer_mysql::cutover::takeover::load_objects;
+use peer_replication::cutover::failback::is_reversible;
+use peer_replication::cutover::{ServerCommand, StandbyState};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics};
+use peer_replication::ids::{JobId, JobInstanceId, JobName};
+use peer_replication::job::database::format_address;
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::objects::SealKey;
+use peer_replication::stream::TransactionSet;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::remote_server::RemoteServer;
+use crate::commands::arguments::{AdminLogin, job_name};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::Route;
+use crate::commands::job_change::{change_job, live_job};
+use crate::commands::target::parse_stored_spec;
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
+
+/// How long the source may take to answer before it counts as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+const HELP: &str = "\
+Example: peer promote orders --check && peer promote orders
+
+Run it in the target's site. It logs in to the target as an administrator, with
+the password from PEER_TARGET_PASSWORD, ~/.my.cnf or a prompt. After an
+interruption, run it again. While the source is in use, run `peer switch` instead.";
+
+/// Take over: make the target the primary without its source
+///
+/// Fences the job for good, creates the stored triggers, events and accounts, and makes the target writable. Whatever the job had not
+/// applied yet is missing; `peer rejoin` saves that when the old source is back.
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[command(after_help = HELP)]
+#[serde(default, deny_unknown_fields)]
+pub struct Promote {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// Only check whether the target could take over now
+    #[arg(long)]
+    pub check: bool,
+    /// Do not ask for confirmation
+    #[arg(long, conflicts_with = "check")]
+    #[serde(skip)]
+    pub yes: bool,
+    /// Create objects even if their definer may have more privileges on the target
+    #[arg(long)]
+    #[serde(skip)]
+    pub allow_stronger_definers: bool,
+    /// Take over without what matches KIND:SCHEMA.NAME or account:USER@HOST; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    #[serde(skip)]
+    pub exclude: Vec<String>,
+    /// Take over without any of the stored objects
+    #[arg(long)]
+    #[serde(skip)]
+    pub no_objects: bool,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub admin: AdminLogin,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<PromotionStep>,
+}
+
+/// What the command line asks of the peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PromotionStep {
+    /// Returns the state, and changes nothing. Refused while the source accepts writes.
+    Plan,
+    /// Stops the job for good.
+    Begin,
+    /// Records that the target is open, and has the source's transactions up to this position.
+    Finish(TransactionSet),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromoteView {
+    pub name: String,
+    /// `host:port` of the source and of the target.
+    pub source: String,
+    pub target: String,
+    /// `committed` once the job is stopped for good, and `done` once the target is open; `None` before the promotion.
+    pub phase: Option<CutoverPhase>,
+    /// The findings and completed steps, one sentence each.
+    pub steps: Vec<String>,
+    /// Why the target could not take over.
+    pub faults: Vec<Diagnostic>,
+    /// What the command line needs for its steps; absent unless it has asked for one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<PromotionPlan>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromotionPlan {
+    pub job: JobId,
+    pub instance: JobInstanceId,
+    /// `CutoverParams::id`; empty before the promotion has begun.
+    pub id: String,
+    pub target: (String, u16),
+    pub objects_key: Option<SealKey>,
+    /// A time, in RFC 3339, before which the target is known to have every transaction; empty if the job keeps no objects.
+    pub complete_at: String,
+    /// What an operator must know about the source before the promotion; empty if it was not probed.
+    pub warning: String,
+}
+
+impl PeerCommand for Promote {
+    type Answer = PromoteView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/promotion").json()];
+    const TIMEOUT: Duration = CHECKED_ANSWER_TIMEOUT;
+
+    fn access(&self) -> Access<'_> {
+        let job = AccessScope::Job(&self.job);
+        match self.step {
+            None if self.check => Access::probe(Role::Operator, job),
+            Some(PromotionStep::Plan) => Access::probe(Role::Admin, job),
+            _ => Access::write(Role::Admin, job),
+        }
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        if self.check { Ok(()) } else { Err(needs_login()) }
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<PromoteView, CommandError> {
+        let record = live_job(peer, &self.job)?;
+        let spec = peer.jobs().primaries().resolve_job(parse_stored_spec(&record)?);
+        require_standby(&spec, &record).map_err(CommandError::invalid)?;
+        let begun = Cutover::promotion(&record);
+        let mut promotion = begun.clone().unwrap_or_else(|| new_promotion(peer, &record, &spec));
+        let mut warning = String::new();
+        match (&self.step, &begun) {
+            (None, _) if !self.check => return Err(needs_login()),
+            (None, _) => return Ok(check(peer, &record, &spec, &promotion, begun.is_some()).await),
+            (Some(PromotionStep::Plan), None) if !self.check => warning = probe_source(peer, &spec, &record).await?,
+            (Some(PromotionStep::Plan), _) => {}
+            (Some(PromotionStep::Begin), _) => {
+                if begun.is_none() {
+                    publish(peer, &record, &promotion).await?;
+                }
+                if !record.has_cutover_hold() {
+                    let reason = format!("promoted {}", address(&promotion.target));
+                    change_job(peer, &self.job, JobTableChange::Retire(reason), "promote", None).await?;
+                }
+            }
+            (Some(PromotionStep::Finish(_)), None) => {
+                let fault = promotion_refused(&self.job, "the promotion has not begun", Action::job_command("promote", &[]));
+                return Err(CommandError::exists(fault));
+            }
+            (Some(PromotionStep::Finish(position)), Some(_)) if promotion.phase != CutoverPhase::Done => {
+                promotion.phase = CutoverPhase::Done;
+                promotion.closed_at = position.clone();
+                promotion.steps.push(format!("Promoted {}.", address(&promotion.target)));
+                publish(peer, &record, &promotion).await?;
+            }
+            (Some(PromotionStep::Finish(_)), Some(_)) => {}
+        }
+        let has_begun = begun.is_some() || self.step == Some(PromotionStep::Begin);
+        let mut view = PromoteView::new(&record, &promotion, has_begun);
+        view.steps = notes(&record, &spec);
+        view.plan = Some(PromotionPlan {
+            job: record.job_id(),
+            instance: record.instance().clone(),
+            id: if has_begun { promotion.id } else { String::new() },
+            target: promotion.target,
+            objects_key: promotion.objects_key,
+            complete_at: StandbyReport::stored_at(&record).unwrap_or_default(),
+            warning,
+        });
+        Ok(view)
+    }
+}
+
+fn needs_login() -> CommandError {
+    CommandError::usage(
+        "`promote`",
+        "a promotion needs an administrator's login on the target, which no peer has",
+        "the command line",
+        "run `peer promote JOB`",
+    )
+}
+
+fn address((host, port): &(String, u16)) -> String {
+    format_address(host, *port)
+}
+
+/// Refuses a job whose target cannot stand in for its source.
+fn require_standby(spec: &JobSpec, record: &JobRecord) -> Result<(), Diagnostic> {
+    spec.require_mysql("`peer promote`")?;
+    let is_switched = |cutover: Cutover| !cutover.is_promotion && cutover.phase >= CutoverPhase::Committed;
+    let (found, fix): (_, Action) = if spec.has_loop_guard() {
+        (
+            "the job has a loop guard",
+            Action::nothing("Its target already accepts writes."),
+        )
+    } else if !is_reversible(spec) {
+        let fix =
+            Action::job_command("stop", &["--fence"]).note("This ends the job's writes, if you want to use the target as it is.");
+        (
+            "the job filters, renames, merges or transforms data, so its target is not a copy of its source",
+            fix,
+        )
+    } else if Cutover::current(record).is_some_and(is_switched) {
+        (
+            "a switch of the job is already committed",
+            Action::job_command("switch", &["--show"]),
+        )
+    } else {
+        return Ok(());
+    };
+    Err(promotion_refused(&spec.name, found, fix))
+}
+
+fn new_promotion(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec) -> Cutover {
+    let [source, target] = [Task::Source, Task::Sink].map(|task| spec.database(task));
+    let mut promotion = Cutover {
+        is_promotion: true,
+        phase: CutoverPhase::Committed,
+        initiator: peer.node().clone(),
+        source: (source.host.clone(), source.port),
+        target: (target.host.clone(), target.port),
+        objects_key: StandbyReport::of_job(record, spec).and_then(|report| report.key),
+        ..Cutover::default()
+    };
+    promotion.assign_to(record, rand::random());
+    promotion
+}
+
+async fn publish(peer: &PeerHandle, record: &JobRecord, promotion: &Cutover) -> Result<(), CommandError> {
+    let write = JobTableChange::Register(promotion.publication(record.incarnation));
+    change_job(peer, &record.name, write, "promote", None).await.map(drop)
+}
+
+/// Returns what an operator must know about the source.
+///
+/// # Errors
+/// The source accepts writes.
+async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> Result<String, CommandError> {
+    let source = spec.database(Task::Source);
+    let source = format_address(&source.host, source.port);
+    let probed = timeout(PROBE_TIMEOUT, RemoteServer::new(peer, spec, Task::Source).inspect()).await;
+    let reason = match probed {
+        Ok(Ok(reply)) if reply.is_writable => {
+            let fix = Action::job_command("switch", &[])
+                .note("A switch loses no write. To promote all the same, first make the source read-only.");
+            let found = format!("the source {} is reachable and accepts writes", address(&reply.address));
+            return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
+        }
+        Ok(Ok(_)) => {
+            return Ok(format!(
+                "The source {source} is reachable and read-only. Whatever the job has not applied yet will be missing; `peer switch` \
+                 would wait for it."
+            ));
+        }
+        Ok(Err(fault)) => fault.found.to_string(),
+        Err(_) => format!("no answer within {} s", PROBE_TIMEOUT.as_secs()),
+    };
+    Ok(format!(
+        "The source {source} cannot be reached ({reason}). A cut link looks the same as a lost site: if applications still write to \
+         it, both servers will accept writes."
+    ))
+}
+
+/// Returns what a takeover would lack although nothing is wrong.
+fn notes(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
+    let read_at = StandbyReport::stored_at(record).filter(|_| spec.keeps_objects());
+    let objects = match read_at {
+        Some(time) => format!("The stored objects were read from the source at {time:.19}Z."),
+        None if spec.keeps_objects() => String::new(),
+        None => "Note: the job keeps no views, routines, triggers or events, because it lacks `objects = true`.".to_owned(),
+    };
+    let accounts =
+        (!spec.keeps_accounts()).then(|| "Note: the job keeps no accounts, because it lacks `accounts = true`.".to_owned());
+    accounts
+        .into_iter()
+        .chain([objects])
+        .filter(|note| !note.is_empty())
+        .collect()
+}
+
+/// Checks as much as the job's own account can.
+async fn check(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec, promotion: &Cutover, has_begun: bool) -> PromoteView {
+    let mut view = PromoteView::new(record, promotion, has_begun);
+    let job = record.job_id();
+    let mut target = RemoteServer::new(peer, spec, Task::Sink);
+    let checked = async {
+        let state = target.ask(&ServerCommand::ReadProgress(job.clone())).await?.standby;
+        let state = require_progress(state, &job.name, record.instance())?;
+        if let Some((table, reason)) = state.obstacles().first() {
+            return Err(promotion_refused(
+                &job.name,
+                format!("{table}: {reason}"),
+                Action::job_command("status", &[]),
+            ));
+        }
+        if spec.keeps_objects() {
+            let key = promotion.objects_key.as_ref().ok_or_else(|| no_stored_objects(&job.name))?;
+            load_objects(&mut target, &job, key).await?;
+        }
+        let obstacle = StandbyReport::of_job(record, spec).and_then(|report| report.obstacle);
+        obstacle.map_or(Ok(()), |found| {
+            Err(promotion_refused(
+                &job.name,
+                found,
+                Action::job_command("promote", &["--check"]),
+            ))
+        })
+    };
+    view.faults.extend(checked.await.err());
+    view.steps = notes(record, spec);
+    view.steps
+        .push("Not checked: what needs an administrator's login. The command line checks that too.".to_owned());
+    if view.faults.is_empty() {
+        view.steps.push(format!("Checked: {} could take over.", view.target));
+    }
+    view
+}
+
+/// Refuses a target that this instance of the job has never written to.
+pub(crate) fn require_progress(
+    state: Option<StandbyState>,
+    job: &JobName,
+    instance: &JobInstanceId,
+) -> Result<StandbyState, Diagnostic> {
+    let refusal = || {
+        promotion_refused(
+            job,
+            "the target has no progress of this job",
+            Action::job_command("status", &[]),
+        )
+    };
+    state.filter(|state| state.instance == *instance).ok_or_else(refusal)
+}
+
+pub(crate) fn no_stored_objects(job: &JobName) -> Diagnostic {
+    let fix = Action::job_command("promote", &["--no-objects"])
+        .note("This takes over without them. If the source is reachable, wait instead.");
+    promotion_refused(
+        job,
+        "the job has not stored its views, stored programs and accounts on the target",
+        fix,
+    )
+}
+
+impl PromoteView {
+    fn new(record: &JobRecord, promotion: &Cutover, has_begun: bool) -> Self {
+        Self {
+            name: record.name.0.clone(),
+            source: address(&promotion.source),
+            target: address(&promotion.target),
+            phase: has_begun.then_some(promotion.phase),
+            ..Self::default()
+        }
+    }
+}
+
+impl ResponseText for PromoteView {
+    fn text(&self, _: u16) -> String {
+        self.steps.iter().flat_map(|step| [step, "\n"]).collect()
+    }
+
+    fn refusal(&self) -> Option<Diagnostics> {
+        Diagnostics(self.faults.clone()).or(()).err()
+    }
+}

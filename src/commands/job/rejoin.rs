@@ -1,0 +1,210 @@
+//! `rejoin`: lets the old source of a promotion follow the new primary (docs/guides/losing-a-site.md#rejoin).
+//!
+//! `cli::rejoin` runs the steps on the old source and writes the files. This command submits the failback job with a hold that only its
+//! last step lifts, so that nothing is overwritten before it is saved.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use peer_cluster::access::Role;
+use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource, promotion_refused};
+use peer_cluster::job_table::{JobRecord, Register};
+use peer_replication::cutover::failback::failback_name;
+use peer_replication::diagnostic::Action;
+use peer_replication::ids::JobName;
+use peer_replication::job::StartPoint;
+use peer_replication::job::document::to_document;
+use peer_replication::stream::TransactionSet;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::cutover::readiness::failback_of;
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::commands::arguments::{AdminLogin, job_name};
+use crate::commands::authorization::{Access, AccessScope, check_job};
+use crate::commands::error::{CommandError, table_error};
+use crate::commands::http_request::Route;
+use crate::commands::job_change::{change_job, live_job};
+use crate::commands::target::parse_stored_spec;
+use crate::commands::{CHECKED_ANSWER_TIMEOUT, PeerCommand, ResponseText};
+
+const HELP: &str = "\
+Example: peer rejoin orders --output /var/backups
+
+Run it in the old source's site. It logs in to the old source as an administrator,
+with the password from PEER_SOURCE_PASSWORD, ~/.my.cnf or a prompt. It never
+overwrites a file. After an interruption, run it again.";
+
+/// Let the old source follow the target that was promoted
+///
+/// Makes the old source read-only, and saves the transactions, rows and programs that only it has to files. Then a failback job makes it
+/// equal to the new primary by difference, and keeps it current.
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[command(after_help = HELP)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rejoin {
+    /// Name of the job that was promoted
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// The directory for the files [default: the current directory]
+    #[arg(long, value_name = "DIRECTORY")]
+    #[serde(skip)]
+    pub output: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub admin: AdminLogin,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<RejoinStep>,
+}
+
+/// What the command line asks of the peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RejoinStep {
+    /// Returns the state, and changes nothing.
+    Plan,
+    /// Submits the failback job with its hold.
+    Begin,
+    /// Records that everything up to this position of the old source is saved, and lets the failback job run.
+    Finish(TransactionSet),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RejoinView {
+    pub name: String,
+    pub failback: JobName,
+    /// `CutoverParams::id` of the promotion.
+    pub id: String,
+    /// Host and port of the old source.
+    pub source: (String, u16),
+    /// The old source's transactions that the new primary has.
+    pub position: TransactionSet,
+    /// See `OldSource::rejoined_at`.
+    pub rejoined_at: Option<TransactionSet>,
+    /// The failback job's incarnation; 0 before it is submitted.
+    pub failback_incarnation: u64,
+}
+
+impl PeerCommand for Rejoin {
+    type Answer = RejoinView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/rejoin").json()];
+    const TIMEOUT: std::time::Duration = CHECKED_ANSWER_TIMEOUT;
+
+    fn access(&self) -> Access<'_> {
+        let job = AccessScope::Job(&self.job);
+        match self.step {
+            Some(RejoinStep::Plan) => Access::probe(Role::Admin, job),
+            _ => Access::write(Role::Admin, job),
+        }
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        Err(needs_login())
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<RejoinView, CommandError> {
+        let step = self.step.ok_or_else(needs_login)?;
+        let record = live_job(peer, &self.job)?;
+        let back = failback_name(&self.job);
+        check_job(peer.caller(), &back)?;
+        let refuse = |found: &str, fix: Action| CommandError::exists(promotion_refused(&self.job, found, fix));
+        let promotion = match Cutover::promotion(&record) {
+            Some(promotion) if promotion.phase == CutoverPhase::Done => promotion,
+            Some(_) => return Err(refuse("the promotion is unfinished", Action::job_command("promote", &[]))),
+            None => {
+                let fix =
+                    Action::shell("peer members").note("If the job was promoted, this peer has yet to hear from the other site.");
+                return Err(refuse("the job was not promoted", fix));
+            }
+        };
+        let mut rejoined_at = OldSource::of(&record).and_then(|old| old.rejoined_at);
+        let existing = peer.record(&back).filter(|other| other.is_alive());
+        let is_own = |other: &JobRecord| *other.instance() == promotion.failback_instance();
+        if existing
+            .as_deref()
+            .is_some_and(|other| !is_own(other) && !Cutover::is_retired(other))
+        {
+            let fix = Action::shell(format!("peer purge {back}"));
+            return Err(refuse(&format!("a job named {back} already exists"), fix));
+        }
+        let failback = existing.clone().filter(|other| is_own(other));
+        match (step, failback) {
+            (RejoinStep::Begin, None) if rejoined_at.is_none() => {
+                if existing.is_some() {
+                    change_job(peer, &back, JobTableChange::Purge, "rejoin", None).await?;
+                }
+                submit_failback(peer, &record, &promotion).await?;
+            }
+            (RejoinStep::Finish(position), Some(failback)) => {
+                let rejoined = OldSource {
+                    rejoined_at: Some(rejoined_at.get_or_insert(position).clone()),
+                    ..OldSource::default()
+                };
+                let write = JobTableChange::Register(rejoined.write(record.incarnation));
+                change_job(peer, &self.job, write, "rejoin", None).await?;
+                if Cutover::awaits_rejoin(&failback) {
+                    change_job(peer, &back, JobTableChange::Release, "rejoin", None).await?;
+                }
+            }
+            (RejoinStep::Finish(_), None) => {
+                let fix = Action::manual(format!(
+                    "submit a job from {} with existing_table = \"sync\"",
+                    promotion.target.0
+                ));
+                return Err(refuse(&format!("the failback job {back} was purged"), fix));
+            }
+            (RejoinStep::Plan | RejoinStep::Begin, _) => {}
+        }
+        let failback = peer.record(&back).filter(|other| other.is_alive() && is_own(other));
+        Ok(RejoinView {
+            name: self.job.0,
+            failback: back,
+            failback_incarnation: failback.map_or(0, |record| record.incarnation.0),
+            id: promotion.id,
+            source: promotion.source,
+            position: promotion.closed_at,
+            rejoined_at,
+        })
+    }
+}
+
+async fn submit_failback(peer: &PeerHandle, record: &JobRecord, promotion: &Cutover) -> Result<(), CommandError> {
+    let spec = failback_of(&parse_stored_spec(record)?, promotion, StartPoint::Snapshot).for_recovery();
+    let submit = JobTableChange::Submit {
+        spec: to_document(&spec),
+        instance: promotion.failback_instance(),
+        update: false,
+        expect_version: None,
+    };
+    let reason = format!(
+        "waiting for `peer rejoin {}` to save what only the old source has",
+        record.name
+    );
+    let changed = peer
+        .jobs()
+        .change(&spec.name, JobTableChange::ThenRetire(Box::new(submit), reason))
+        .await;
+    let (submitted, _) = changed.map_err(|error| table_error(&spec.name, error))?;
+    peer.jobs().broadcast(&submitted).await;
+    Ok(())
+}
+
+fn needs_login() -> CommandError {
+    CommandError::usage(
+        "`rejoin`",
+        "it needs an administrator's login on the old source, which no peer has",
+        "the command line",
+        "run `peer rejoin JOB`",
+    )
+}
+
+impl ResponseText for RejoinView {
+    fn text(&self, _: u16) -> String {
+        match self.rejoined_at {
+            Some(_) => format!("The failback job of {} is {}.\n", self.name, self.failback),
+            None => format!("The old source of {} has not rejoined yet.\n", self.name),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! A job with `objects = true` keeps the views and routines of its schemas current, and stores the rest.
+
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
+
+use super::standby::{LIMIT, NEW, OLD, Standby};
+use crate::support::random::Random;
+use crate::support::servers::{self, Server};
+
+/// Every view and routine with its definition and context.
+const OBJECTS: &str = "SELECT CONCAT_WS(' ', 'view', TABLE_NAME, DEFINER, SECURITY_TYPE, CHECK_OPTION, COLLATION_CONNECTION, VIEW_DEFINITION) \
+    FROM information_schema.VIEWS WHERE TABLE_SCHEMA = '{}' \
+    UNION ALL SELECT CONCAT_WS(' ', ROUTINE_TYPE, ROUTINE_NAME, DEFINER, SECURITY_TYPE, SQL_MODE, COLLATION_CONNECTION, \
+    DATABASE_COLLATION, ROUTINE_COMMENT, DTD_IDENTIFIER, ROUTINE_DEFINITION) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = '{}' \
+    UNION ALL SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{}' ORDER BY 1";
+
+fn objects(standby: &Standby, server: Server) -> Vec<String> {
+    let sql = standby.sites.expand(OBJECTS);
+    (standby.sites.runtime).block_on(async { server.conn().await.query(sql).await.unwrap() })
+}
+
+/// Returns statements for one session. They may fail, but never leave a view that is invalid.
+fn random_statements(random: &mut Random) -> Vec<String> {
+    let mut pick = |choices: &[&str]| choices[random.below(choices.len() as u64) as usize].to_owned();
+    let number = pick(&["1", "2", "3"]);
+    let other = pick(&["1", "2", "3"]);
+    let value = pick(&["'it''s'", "'é'", "42", "'a\\\\b'", "1 || 0"]);
+    let definer = pick(&["DEFINER = app", "DEFINER = root@localhost", ""]);
+    let security = pick(&["SQL SECURITY INVOKER", "SQL SECURITY DEFINER"]);
+    let settings = [
+        pick(&[
+            "SET sql_mode = ''",
+            "SET sql_mode = 'ANSI'",
+            "SET sql_mode = 'TRADITIONAL,NO_BACKSLASH_ESCAPES'",
+        ]),
+        pick(&["SET NAMES utf8mb4", "SET NAMES utf8mb4 COLLATE utf8mb4_bin"]),
+    ];
+    let view = format!("{definer} {security} VIEW v{number}");
+    let statements = [
+        format!("CREATE OR REPLACE {view} AS SELECT id, {value} AS c FROM orders WHERE id > {other} WITH CHECK OPTION"),
+        format!("CREATE OR REPLACE ALGORITHM = TEMPTABLE {view} (a, b) AS SELECT item, fixed() FROM base"),
+        format!("ALTER {view} AS SELECT {value} AS c"),
+        format!("DROP VIEW v{number}"),
+        format!("RENAME TABLE v{number} TO v{other}"),
+        format!("DROP VIEW v{number}; CREATE TABLE v{number} (id INT PRIMARY KEY); INSERT INTO v{number} VALUES (1)"),
+        format!("DROP TABLE v{number}; CREATE {view} AS SELECT 1 AS c"),
+        format!(
+            "DROP PROCEDURE IF EXISTS p{number}; CREATE {definer} PROCEDURE p{number}(s TEXT) {security} BEGIN SELECT {value}; END"
+        ),
+        format!("ALTER PROCEDURE p{number} COMMENT 'version {other}' {security}"),
+        format!("DROP PROCEDURE p{number}"),
+        format!(
+            "DROP FUNCTION IF EXISTS f{number}; CREATE {definer} FUNCTION f{number}() RETURNS CHAR(9) DETERMINISTIC RETURN {value}"
+        ),
+        format!("DROP FUNCTION f{number}"),
+        format!("ALTER DATABASE {{}} COLLATE {}", pick(&["utf8mb4_bin", "utf8mb4_general_ci"])),
+    ];
+    let statement = statements[random.below(statements.len() as u64) as usize].clone();
+    ["USE {}".to_owned()].into_iter().chain(settings).chain([statement]).collect()
+}
+
+/// `OBJECT_ROUNDS` is the number of rounds, each with its own seed.
+#[test]
+#[ignore = "needs MySQL"]
+fn p11_random_statements_give_the_views_and_routines_of_the_native_replica() {
+    let standby = Standby::new("oracle", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    let replica = servers::start_series("8.4", "replica", &[]);
+    sites.on_source(&[
+        "CREATE FUNCTION {}.fixed() RETURNS INT DETERMINISTIC RETURN 1",
+        "CREATE VIEW {}.base AS SELECT item FROM {}.orders",
+    ]);
+    sites.on_site(
+        NEW,
+        &[
+            "CREATE USER app",
+            "GRANT ALL ON {}.* TO app",
+            "SET GLOBAL log_bin_trust_function_creators = ON",
+        ],
+    );
+    standby.start_job("", &["--objects"]);
+    for seed in 0..std::env::var("OBJECT_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap()) {
+        let mut random = Random(seed);
+        let is_paused = seed % 2 == 1;
+        if is_paused {
+            standby.run(NEW, &["pause", "shop"]);
+        }
+        for _ in 0..25 {
+            sites.runtime.block_on(async {
+                let mut conn = standby.server(OLD).conn().await;
+                for sql in random_statements(&mut random) {
+                    println!("{sql}: {:?}", conn.query_drop(sites.expand(&sql)).await);
+                }
+            });
+        }
+        if is_paused {
+            standby.run(NEW, &["resume", "shop"]);
+        }
+        sites.replicate(replica, standby.server(OLD));
+        let expected = objects(&standby, replica);
+        let began = Instant::now();
+        while objects(&standby, standby.server(NEW)) != expected && began.elapsed() < LIMIT {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        let status = sites.peers.any().status("shop").unwrap();
+        assert_eq!(objects(&standby, standby.server(NEW)), expected, "seed {seed}: {status:#}");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn job_neither_replaces_nor_drops_an_object_of_the_target() {
+    let standby = Standby::new("foreign", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&[
+        "CREATE VIEW {}.edited AS SELECT 1 AS c",
+        "CREATE VIEW {}.gone AS SELECT 1 AS c",
+    ]);
+    standby.start_job("", &["--objects"]);
+    standby.await_objects("shop", "on the target: 2 views");
+    standby.run(NEW, &["alerts", "set", "shop", "standby=1s"]);
+    sites.on_site(
+        NEW,
+        &["ALTER VIEW {}.edited AS SELECT 2 AS c", "CREATE VIEW {}.own AS SELECT 2 AS c"],
+    );
+    sites.on_source(&[
+        "ALTER VIEW {}.edited AS SELECT 3 AS c",
+        "DROP VIEW {}.gone",
+        "CREATE TRIGGER {}.audited AFTER INSERT ON {}.orders FOR EACH ROW INSERT INTO audit VALUES (NEW.item)",
+    ]);
+    let status = standby.await_status(NEW, "shop", "the difference is reported", |status| {
+        status["problem"]["code"] == "PEER2075" && status["objects"].to_string().contains("1 trigger")
+    });
+    assert!(status["takeover_obstacle"].to_string().contains(".edited"), "{status:#}");
+    let views = "SELECT GROUP_CONCAT(TABLE_NAME ORDER BY 1) FROM information_schema.VIEWS WHERE TABLE_SCHEMA = '{}'";
+    assert_eq!(sites.site_text(NEW, views), "edited,own");
+    assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "2");
+    assert!(standby.run(NEW, &["verify", "shop"]).contains(".edited"));
+    crate::support::wait::until("the alert", LIMIT, || {
+        sites
+            .cli(&["alerts"])
+            .to_string()
+            .contains("could not take over")
+            .then_some(())
+    });
+    standby.assert_refused(NEW, &["promote", "shop", "--check"], "drop the object on the target first");
+
+    sites.on_site(NEW, &["DROP VIEW {}.edited"]);
+    standby.await_status(NEW, "shop", "it is ready", |status| status["takeover_obstacle"].is_null());
+    assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "3");
+    let triggers = "SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'";
+    assert_eq!(sites.site_text(NEW, triggers), "0");
+    standby.run(NEW, &["promote", "shop", "--check"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn job_without_objects_says_what_it_leaves_behind() {
+    let sites = crate::support::cluster::TestCluster::builder("behind")
+        .site_tables()
+        .one_peer()
+        .build();
+    sites.on_source(&["CREATE VIEW {}.everything AS SELECT * FROM {}.t"]);
+    let file = sites.site_job_file_with((0, ""), (1, ""), "");
+    assert!(sites.cli(&["check", &file]).to_string().contains(".everything"));
+    sites.start_job_from(&file);
+    for command in ["status", "verify"] {
+        let objects = sites.cli(&[command, "0-1"])["objects"].to_string();
+        assert!(objects.contains("not replicated: views"), "{command}: {objects}");
+    }
+    let filtered = sites.site_job_file_with((0, ""), (1, "objects = true"), "table = \"t\"");
+    sites.assert_refused(&["submit", &filtered, "--update"], "whole schemas");
+}
