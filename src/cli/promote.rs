@@ -9,11 +9,11 @@ use peer_replication::check::JobGrants;
 use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallReport, InstallStage, Inventory, ItemFilter, ItemOutcome, ObjectSet};
+use peer_replication::objects::{InstallReport, InstallStage, Inventory, ItemFilter, ItemOutcome, ObjectSet, SealKey};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
-use peer_schema::printable::{abbreviated_list, one_line};
+use peer_schema::printable::one_line;
 
 use crate::cli::administrator::{Administrator, StepLog, job_spec};
 use crate::cli::client::{Client, PeerFlags};
@@ -89,7 +89,9 @@ impl Promotion<'_> {
                 self.client.fetch(&with_step(self.command, PromotionStep::Plan)).await?;
             }
         }
-        let (_, begun) = self.client.fetch(&with_step(self.command, PromotionStep::Begin)).await?;
+        let objects_version = self.plan.objects_key.as_ref().map(SealKey::version);
+        let begin = with_step(self.command, PromotionStep::Begin { objects_version });
+        let (_, begun) = self.client.fetch(&begin).await?;
         self.plan = begun.plan.ok_or_else(|| self.client.not_a_peer("an answer without a plan"))?;
         let unfinished = |fault: Diagnostic| {
             CommandError::failed(
@@ -127,7 +129,7 @@ impl Promotion<'_> {
         let accounts = accounts.filter(|item| report.inventory.is_pending(item));
         let accounts: Vec<String> = accounts.map(|item| one_line(&item.name).into_owned()).collect();
         if !accounts.is_empty() {
-            let list = abbreviated_list(&accounts);
+            let list = accounts.join(", ");
             self.log.add(format!(
                 "These accounts are to be created, with privileges only on the job's schemas: {list}."
             ));
@@ -174,14 +176,14 @@ impl Promotion<'_> {
             events: objects.enabled_events(),
             ..CutoverParams::default()
         };
+        let decision = self.target.run(&ServerCommand::Prepare(terms.clone())).await?.is_committed;
+        if decision == Some(false) {
+            let found = "the table `cutover` in the target's meta schema says that the job was already switched";
+            let fix = Action::manual("if no switch has taken place, delete the job's rows from that table");
+            return Err(promotion_refused(&self.spec.name, found, fix.then(Action::rerun(&[]))));
+        }
         // Once the target has been opened, its objects and counters belong to the applications.
-        if self
-            .target
-            .run(&ServerCommand::Prepare(terms.clone()))
-            .await?
-            .is_committed
-            .is_none()
-        {
+        if decision.is_none() {
             let began = Instant::now();
             while let Err(fault) = self.activate(&objects).await {
                 if fault.code != ErrorCode::LockConflict {
@@ -234,6 +236,7 @@ impl Promotion<'_> {
                 loaded => loaded?,
             },
         };
+        objects.confine_to_standby(self.spec);
         objects.unreadable.extend(state.obstacles());
         let filter = ItemFilter::excluding(&self.command.exclude);
         let items = objects.inventory();

@@ -129,6 +129,10 @@ impl Return<'_> {
             let fix = Action::manual("stop the client that writes to it").then(Action::rerun(&[]));
             return Err(self.refusal("the old source is still being written to, despite read_only", fix));
         }
+        if let Some(gap) = later.gap {
+            let found = format!("cannot tell whether the old source was written to in the meantime: {gap}");
+            return Err(self.refusal(&found, Action::rerun(&[])));
+        }
         Ok(later.end)
     }
 
@@ -196,13 +200,14 @@ impl Return<'_> {
             "Saved {rows} to {}; `target` is the old source's version.",
             path.display()
         ));
+        let unread = export::unread_rows(&path).map_err(|error| export::unwritable(&path, &error))?;
         self.files.push(path);
-        let unsaved = unsaved_tables(&report, saved, tables);
+        let unsaved = unsaved_tables(&report, &unread, saved, tables);
         if unsaved.is_empty() {
             return Ok(());
         }
         let found = format!(
-            "the rows of {} cannot be compared, and the binary log does not have all their changes",
+            "some rows of {} cannot be compared, so they may have changes that are in neither file",
             abbreviated_list(&unsaved)
         );
         let fix =
@@ -227,11 +232,12 @@ impl Return<'_> {
 }
 
 /// Returns the tables of which the old source may have values that are in neither file.
-fn unsaved_tables(report: &VerifyReport, saved: &SavedTransactions, existing: &[TableName]) -> Vec<String> {
-    let is_log_complete = saved.gap.is_none() && saved.table_statements == 0;
+fn unsaved_tables(report: &VerifyReport, unread: &[String], saved: &SavedTransactions, existing: &[TableName]) -> Vec<String> {
     let unsaved = report.tables.iter().filter(|table| {
-        let is_compared = table.is_complete() && (saved.gap.is_none() || table.definition_differences.is_empty());
-        !is_log_complete && !is_compared && existing.iter().any(|name| name.to_string() == table.target)
+        let is_compared = table.is_complete() && !unread.contains(&table.source);
+        // A comparison leaves out the columns that only one side has.
+        let is_saved = is_compared && (saved.gap.is_none() || table.definition_differences.is_empty());
+        !is_saved && existing.iter().any(|name| name.to_string() == table.target)
     });
     unsaved.map(|table| table.target.clone()).collect()
 }

@@ -859,6 +859,8 @@ fn switch_does_not_advise_read_only_while_it_would_stop_another_job() {
     let text = std::fs::read_to_string(&file)
         .unwrap()
         .replace("name = \"0-1\"", "name = \"next\"");
+    sites.on_site(1, &["CREATE USER neighbor", "GRANT ALL ON `%`.* TO neighbor"]);
+    let text = accounts::with_login(&text, accounts::TARGET, "user = \"neighbor\"\n");
     let rule = sites.expand("\nschema = \"{}");
     std::fs::write(&file, text.replace(&format!("{rule}\""), &format!("{rule}_next\""))).unwrap();
     sites.start_job_from(&file);
@@ -868,4 +870,5 @@ fn switch_does_not_advise_read_only_while_it_would_stop_another_job() {
         "{checked}"
     );
     sites.on_site(0, &["DROP DATABASE {}_next"]);
+    sites.on_site(1, &["DROP USER neighbor"]);
 }

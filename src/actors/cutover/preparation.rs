@@ -103,6 +103,9 @@ pub(super) fn require_verified(job: &JobName, report: &InstallReport) -> Result<
     };
     let fix = if report.lacks_privileges || report.needs_trusted_creators {
         Action::job_command("switch", &["--prepare", "--objects"])
+    } else if report.needs_consent {
+        Action::rerun(&["--allow-stronger-definers"])
+            .note("The source's code then runs with the definers' privileges on the target.")
     } else {
         let pattern = first.name.pattern();
         Action::manual("correct the causes").note(format!("If you cannot, accept a difference, as with --exclude '{pattern}'."))

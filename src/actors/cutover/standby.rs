@@ -11,7 +11,7 @@ use peer_mysql::cutover::takeover::{install_objects, load_objects, read_objects,
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallStage, ItemOutcome, ObjectSelector, ObjectSet, SealKey};
+use peer_replication::objects::{InstallStage, ItemOutcome, ObjectSet, SealKey};
 use peer_replication::stream::TransactionSet;
 use peer_schema::printable::shortened;
 use tokio::time::{Instant, sleep};
@@ -125,6 +125,7 @@ impl ObjectKeeper<'_> {
             // The job's own status reports a server that is down.
             if !is_transient(fault) {
                 report.obstacle = Some(format!("{} {}", fault.code, fault.one_line()));
+                report.is_stale = true;
             }
         }
         report.obstacle = report.obstacle.map(|text| shortened(&text, OBSTACLE_CHARS_MAX));
@@ -145,10 +146,7 @@ impl ObjectKeeper<'_> {
         let read_at = self.peer.now_rfc3339();
         let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
         let (mut objects, reply) = read_objects(&mut source, self.spec.keeps_accounts()).await?;
-        objects.confine(&ObjectSelector::new(self.spec));
-        if !self.spec.keeps_accounts() {
-            objects.accounts.clear();
-        }
+        objects.confine_to_standby(self.spec);
         // The objects must not get ahead of the tables that they use.
         loop {
             let sink = streaming_status(self.peer, &self.job.name).await;
@@ -174,6 +172,7 @@ impl ObjectKeeper<'_> {
         report.stored = installed.inventory.summary(ItemOutcome::Pending);
         report.excluded = installed.inventory.summary(ItemOutcome::Excluded);
         report.obstacle = installed.inventory.failures();
+        report.is_stale = false;
         Ok(())
     }
 }

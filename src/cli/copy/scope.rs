@@ -11,7 +11,8 @@ use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::objects::{
-    AccountName, InstallStage, Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, ObjectSet, UNLISTED, has_wildcard,
+    AccountName, InstallStage, Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, ObjectSet, PrivilegeSet, UNLISTED,
+    has_wildcard,
 };
 use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::scope::selection::needs_exact_name;
@@ -143,7 +144,12 @@ impl CopyScope {
     ) -> Result<Option<MissingPrivileges>, Error> {
         let definers = self.programs().filter_map(|program| program.definer.rsplit_once('@'));
         let accounts = self.pending_accounts().accounts;
-        let granted = accounts.iter().flat_map(|account| account.privileges().granted());
+        let server = target.as_deref().unwrap_or(source).flavor().server();
+        let privileges: Vec<_> = accounts
+            .iter()
+            .map(|account| account.privileges().for_server(server))
+            .collect();
+        let granted = privileges.iter().flat_map(PrivilegeSet::granted);
         let needs = CopyNeeds {
             inventory: &self.inventory,
             needs_binlog: flags.follow,
@@ -254,6 +260,7 @@ impl CopyScope {
         InstallPlan {
             stage,
             job: None,
+            job_user: None,
             meta_schema: META_SCHEMA_DEFAULT,
             allows_stronger_definers: self.allows_stronger_definers,
             is_permitted: true,

@@ -99,13 +99,20 @@ async fn download(client: &Client, verify: &Verify, mut draft: NamedTempFile, pa
     }
 }
 
-/// A comparison cannot read a row that is too large for a message between peers, so the file has only that row's key.
-fn warn_of_missing_values(path: &Path) -> io::Result<()> {
-    let mut unread = 0;
+/// Returns the source table of each row of which the file has only the key, such as a row that is too large for a message between peers.
+pub(in crate::cli) fn unread_rows(path: &Path) -> io::Result<Vec<String>> {
+    let mut tables = Vec::new();
     for row in serde_json::Deserializer::from_reader(BufReader::new(File::open(path)?)).into_iter::<Value>() {
         let row = row?;
-        unread += u64::from(row["source"].is_null() && row["target"].is_null());
+        if row["source"].is_null() && row["target"].is_null() {
+            tables.push(row["table"].as_str().unwrap_or_default().to_owned());
+        }
     }
+    Ok(tables)
+}
+
+fn warn_of_missing_values(path: &Path) -> io::Result<()> {
+    let unread = unread_rows(path)?.len() as u64;
     if unread > 0 {
         terminal::eprint_line(&format!(
             "Warning: the file lacks the values of {} that could not be read; see its `error` fields.",

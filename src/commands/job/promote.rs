@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
-use crate::actors::requests::remote_server::RemoteServer;
+use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::commands::arguments::{AdminLogin, job_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
@@ -86,8 +86,8 @@ pub struct Promote {
 pub enum PromotionStep {
     /// Returns the state, and changes nothing. Refused while the source accepts writes.
     Plan,
-    /// Stops the job for good.
-    Begin,
+    /// Stops the job for good, unless the stored objects are no longer those that were checked. See `SealKey::version`.
+    Begin { objects_version: Option<String> },
     /// Records that the target is open, and has the source's transactions up to this position.
     Finish(TransactionSet),
 }
@@ -152,10 +152,15 @@ impl PeerCommand for Promote {
         match (&self.step, &begun) {
             (None, _) if !self.check => return Err(needs_login()),
             (None, _) => return Ok(check(peer, &record, &spec, &promotion, begun.is_some()).await),
-            (Some(PromotionStep::Plan), None) if !self.check => warning = probe_source(peer, &spec, &record).await?,
+            (Some(PromotionStep::Plan), None) if self.check => require_current(&record, &spec).map_err(CommandError::failed)?,
+            (Some(PromotionStep::Plan), None) => warning = probe_source(peer, &spec, &record).await?,
             (Some(PromotionStep::Plan), _) => {}
-            (Some(PromotionStep::Begin), _) => {
+            (Some(PromotionStep::Begin { objects_version }), _) => {
                 if begun.is_none() {
+                    if promotion.objects_key.as_ref().map(SealKey::version) != *objects_version {
+                        let found = "the job has stored newer objects since they were checked";
+                        return Err(CommandError::exists(promotion_refused(&self.job, found, Action::rerun(&[]))));
+                    }
                     publish(peer, &record, &promotion).await?;
                 }
                 if !record.has_cutover_hold() {
@@ -175,7 +180,7 @@ impl PeerCommand for Promote {
             }
             (Some(PromotionStep::Finish(_)), Some(_)) => {}
         }
-        let has_begun = begun.is_some() || self.step == Some(PromotionStep::Begin);
+        let has_begun = begun.is_some() || matches!(self.step, Some(PromotionStep::Begin { .. }));
         let mut view = PromoteView::new(&record, &promotion, has_begun);
         view.steps = notes(&record, &spec);
         view.plan = Some(PromotionPlan {
@@ -272,13 +277,31 @@ async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> 
                  would wait for it."
             ));
         }
-        Ok(Err(fault)) => fault.found.to_string(),
+        Ok(Err(fault)) if is_transient(&fault) || fault.code.is_secret_error() => fault.found.to_string(),
+        Ok(Err(fault)) => {
+            let found = format!("the source {source} answers, and may accept writes: {}", fault.found);
+            let fix = "shut the source down, or correct that error and run `peer switch`";
+            return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
+        }
         Err(_) => format!("no answer within {} s", PROBE_TIMEOUT.as_secs()),
     };
     Ok(format!(
         "The source {source} cannot be reached ({reason}). A cut link looks the same as a lost site: if applications still write to \
          it, both servers will accept writes."
     ))
+}
+
+/// Refuses a job that cannot read or store its objects any more.
+fn require_current(record: &JobRecord, spec: &JobSpec) -> Result<(), Diagnostic> {
+    let stale = StandbyReport::of_job(record, spec).filter(|report| report.is_stale);
+    stale.and_then(|report| report.obstacle).map_or(Ok(()), |obstacle| {
+        let found = format!("the job cannot keep its objects current: {obstacle}");
+        Err(promotion_refused(
+            &record.name,
+            found,
+            "correct that error; the job tries again by itself",
+        ))
+    })
 }
 
 /// Returns what a takeover would lack although nothing is wrong.

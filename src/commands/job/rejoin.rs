@@ -119,7 +119,6 @@ impl PeerCommand for Rejoin {
                 return Err(refuse("the job was not promoted", fix));
             }
         };
-        let mut rejoined_at = OldSource::of(&record).and_then(|old| old.rejoined_at);
         let existing = peer.record(&back).filter(|other| other.is_alive());
         let is_own = |other: &JobRecord| *other.instance() == promotion.failback_instance();
         if existing
@@ -130,6 +129,10 @@ impl PeerCommand for Rejoin {
             return Err(refuse(&format!("a job named {back} already exists"), fix));
         }
         let failback = existing.clone().filter(|other| is_own(other));
+        // Until the hold is lifted, an interrupted run saves again, because the old source may have been written to since.
+        let is_held = failback.as_deref().is_some_and(Cutover::awaits_rejoin);
+        let old_source = OldSource::of(&record).unwrap_or_default();
+        let mut rejoined_at = old_source.rejoined_at.filter(|_| !is_held);
         match (step, failback) {
             (RejoinStep::Begin, None) if rejoined_at.is_none() => {
                 if existing.is_some() {
@@ -137,16 +140,16 @@ impl PeerCommand for Rejoin {
                 }
                 submit_failback(peer, &record, &promotion).await?;
             }
-            (RejoinStep::Finish(position), Some(failback)) => {
+            (RejoinStep::Finish(position), Some(_)) if is_held => {
+                rejoined_at = Some(position);
                 let rejoined = OldSource {
-                    rejoined_at: Some(rejoined_at.get_or_insert(position).clone()),
-                    ..OldSource::default()
+                    revision: old_source.revision.saturating_add(1),
+                    is_writable: false,
+                    rejoined_at: rejoined_at.clone(),
                 };
                 let write = JobTableChange::Register(rejoined.write(record.incarnation));
                 change_job(peer, &self.job, write, "rejoin", None).await?;
-                if Cutover::awaits_rejoin(&failback) {
-                    change_job(peer, &back, JobTableChange::Release, "rejoin", None).await?;
-                }
+                change_job(peer, &back, JobTableChange::Release, "rejoin", None).await?;
             }
             (RejoinStep::Finish(_), None) => {
                 let fix = Action::manual(format!(
@@ -155,7 +158,7 @@ impl PeerCommand for Rejoin {
                 ));
                 return Err(refuse(&format!("the failback job {back} was purged"), fix));
             }
-            (RejoinStep::Plan | RejoinStep::Begin, _) => {}
+            _ => {}
         }
         let failback = peer.record(&back).filter(|other| other.is_alive() && is_own(other));
         Ok(RejoinView {

@@ -26,6 +26,8 @@ pub struct StandbyReport {
     pub excluded: String,
     /// Why the target could not take over with all objects; `None` if no reason is known.
     pub obstacle: Option<String>,
+    /// Whether `obstacle` has ended the reconciliation, so that the source may have newer objects.
+    pub is_stale: bool,
 }
 
 impl Register for StandbyReport {

@@ -100,6 +100,7 @@ async fn execute(
             let plan = InstallPlan {
                 stage: *stage,
                 job: Some(&spec.name),
+                job_user: Some(&spec.sink.endpoint().user),
                 meta_schema: meta.schema(),
                 allows_stronger_definers: *allows_stronger_definers && *stage != InstallStage::Standby,
                 is_permitted: may_create,

@@ -374,6 +374,29 @@ impl PrivilegeSet {
         confined
     }
 
+    /// Takes an underscore literally in each pattern that matches only the schema of that name. Few people escape underscores in a
+    /// `GRANT`. `schemas` are those of the server.
+    #[must_use]
+    pub fn with_literal_schemas(&self, schemas: &[String]) -> Self {
+        let narrow = |privilege: &Privilege| {
+            let mut privilege = privilege.clone();
+            if let GrantObject::Schema(pattern) = &mut privilege.object
+                && !pattern.contains('%')
+                && schemas
+                    .iter()
+                    .filter(|schema| matches_schema(pattern, schema))
+                    .eq([&*pattern])
+            {
+                *pattern = schema_pattern(pattern);
+            }
+            privilege
+        };
+        Self {
+            granted: self.granted.iter().map(narrow).collect(),
+            revoked: self.revoked.clone(),
+        }
+    }
+
     /// Returns these privileges with the names that `server` has for them.
     #[must_use]
     pub fn for_server(&self, server: ServerVersion) -> Self {
@@ -610,5 +633,13 @@ mod tests {
         let mut set = PrivilegeSet::default();
         set.granted.insert(Privilege::new("ALL ON *.* TO b #", GrantObject::Global));
         assert!(statements(&set, false).is_err());
+    }
+
+    #[test]
+    fn underscore_is_literal_only_if_no_other_schema_matches() {
+        let pattern = privileges(&["GRANT SELECT ON `my_db`.*"]);
+        let literal = privileges(&["GRANT SELECT ON `my\\_db`.*"]);
+        assert_eq!(pattern.with_literal_schemas(&["my_db".into(), "other".into()]), literal);
+        assert_eq!(pattern.with_literal_schemas(&["my_db".into(), "my2db".into()]), pattern);
     }
 }

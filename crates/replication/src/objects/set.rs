@@ -6,6 +6,7 @@ use peer_schema::definition::ServerVersion;
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 
+use crate::job::JobSpec;
 use crate::objects::account::Account;
 use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
 use crate::objects::name::{AccountName, ServerObject};
@@ -71,6 +72,14 @@ impl ObjectSet {
             *account = account.confined_to(&schemas);
         }
         self.counters.retain(|(table, _)| selector.has_table(table));
+    }
+
+    /// Removes everything that the job does not keep for a takeover.
+    pub fn confine_to_standby(&mut self, spec: &JobSpec) {
+        self.confine(&ObjectSelector::new(spec));
+        if !spec.keeps_accounts() {
+            self.accounts.clear();
+        }
     }
 
     /// Whether the source is known not to have a program of this name.

@@ -112,6 +112,7 @@ pub struct RowsDigest {
 
 /// The digest of one row or, in a keyless table, of all identical rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "RowDigestFields", into = "RowDigestFields")]
 pub struct RowDigest {
     /// Its key. `None` if the table has none.
     pub key: Option<Key>,
@@ -119,4 +120,19 @@ pub struct RowDigest {
     pub digest: String,
     /// The number of identical rows; 1 if the table has a key.
     pub count: u64,
+}
+
+/// A list of digests is most of a comparison's traffic, so it is sent without the names of the fields.
+type RowDigestFields = (Option<Key>, String, u64);
+
+impl From<RowDigestFields> for RowDigest {
+    fn from((key, digest, count): RowDigestFields) -> Self {
+        Self { key, digest, count }
+    }
+}
+
+impl From<RowDigest> for RowDigestFields {
+    fn from(row: RowDigest) -> Self {
+        (row.key, row.digest, row.count)
+    }
 }

@@ -6,9 +6,9 @@ use peer_schema::printable::one_line;
 use peer_schema::quote;
 
 use crate::error::Error;
-use crate::objects::accounts;
 use crate::objects::install::{CONSENT, Installation};
 use crate::objects::programs::Lookup;
+use crate::objects::{accounts, listing};
 
 /// The errors of CREATE USER whose messages are known not to quote the statement: a missing privilege, an existing account, and a
 /// malformed hash.
@@ -108,6 +108,10 @@ async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<
 
 /// Returns why a new account would not work on the target, or would be stronger than the user expects.
 async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Option<String>, Error> {
+    if run.plan.job_user == Some(&account.name().user) {
+        let reason = "it has the user name of the job's own account on the target, whose privileges it would share";
+        return Ok(Some(reason.to_owned()));
+    }
     for plugin in account.plugins() {
         let is_active = format!(
             "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_NAME = {}",
@@ -126,6 +130,16 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
     if let Some(gained) = inherited.gained_over(&on_source.for_server(run.server)) {
         return Ok(Some(format!(
             "the target has its user name or one of its roles with more privileges, which it would gain: {gained}"
+        )));
+    }
+    // The source chooses what it says about its own accounts, so that excuses nothing outside the job's schemas.
+    let schemas: Vec<String> = run.objects.schemas.keys().cloned().collect();
+    let literal = inherited.with_literal_schemas(&listing::user_schemas(run.session).await?);
+    let outside = literal.gained_over(&inherited.confined_to(&schemas));
+    if let Some(gained) = outside.filter(|_| account.is_confined() && !run.plan.allows_stronger_definers) {
+        run.report.needs_consent = true;
+        return Ok(Some(format!(
+            "it would share the privileges of its user name on the target: {gained}; to create it all the same, add {CONSENT}"
         )));
     }
     // A role that the source calls harmless is not taken at its word.

@@ -24,6 +24,8 @@ pub struct InstallPlan<'a> {
     pub stage: InstallStage,
     /// `None` for `peer copy`, which may also make its own account the definer.
     pub job: Option<&'a JobName>,
+    /// The user name of the job's account on the target.
+    pub job_user: Option<&'a str>,
     pub meta_schema: &'a str,
     /// Whether a program may run with more privileges on the target than on the source, and administrators may be created.
     pub allows_stronger_definers: bool,

@@ -307,7 +307,8 @@ impl ProgramInstaller<'_, '_> {
         let on_source = on_source.map(|(_, privileges)| privileges.clone().unwrap_or_default().for_server(self.run.server));
         match (on_target, on_source) {
             (Some(on_target), Some(on_source)) => {
-                let gained = on_target.privileges.gained_over(&on_source)?;
+                let schemas: Vec<String> = self.collations.keys().cloned().collect();
+                let gained = on_target.privileges.with_literal_schemas(&schemas).gained_over(&on_source)?;
                 Some(format!("its definer {name} has more privileges on the target: {gained}"))
             }
             (Some(on_target), None) if on_target.privileges.granted().next().is_none() => None,

@@ -56,10 +56,10 @@ const CONCURRENT_TABLES: usize = 4;
 /// Small tables that are compared with one request.
 const TABLES_PER_SUMMARY: usize = 32;
 /// Rows per small part when a differing range is divided.
-const PART_ROWS: u64 = 250;
+const PART_ROWS: u64 = 125;
 /// Number of rows per intermediate part. A differing range is first divided into parts of this size. Only a few parts at a time
 /// are read on one side and immediately afterwards on the other, so that few changes fall between the two reads.
-const LARGE_PART_ROWS: u64 = 4 * PART_ROWS;
+const LARGE_PART_ROWS: u64 = 8 * PART_ROWS;
 /// Maximum ratio of target rows to source rows in a part. A part above this ratio is not compared row by row.
 const GROWTH_MAX: u64 = 4;
 /// Maximum number of rechecks for rows that keep changing.
@@ -89,7 +89,7 @@ const OUTLINE_ATTEMPTS: u32 = 3;
 const KEY_BYTES_MAX: u64 = 150 << 10;
 /// Number of parts that are compared row by row in one batch. Even if all their rows differ, the digests take only a few
 /// megabytes.
-const PARTS_PER_BATCH: usize = 320;
+const PARTS_PER_BATCH: usize = 640;
 /// Number of attempts for a request that the source's peer does not answer. `RETRY_DELAY` is the pause between attempts.
 const ATTEMPTS_MAX: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
