@@ -79,6 +79,9 @@ fn lose_a_site_and_return(series: [&str; 2], switch_flags: &[&str]) {
     let mut random = Random(seed);
     let mut standby = Standby::new("lost", series);
     standby.sites.on_source(&PROGRAMS[1..]);
+    standby
+        .sites
+        .on_source(&["CREATE TABLE {}.visits (id INT PRIMARY KEY, n INT) SELECT 1 AS id, 0 AS n"]);
     standby.start_job("accounts = true\n", &[]);
     let stop = Arc::new(AtomicBool::new(false));
     let conn = standby.sites.runtime.block_on(accounts::conn(standby.server(OLD), "app"));
@@ -116,9 +119,18 @@ fn lose_a_site_and_return(series: [&str; 2], switch_flags: &[&str]) {
     });
     standby.sites.peers.await_members(2);
     standby.assert_refused(OLD, &["resume", "shop"], "never runs again");
+    let mut conn = standby.sites.runtime.block_on(accounts::conn(standby.server(NEW), "app"));
+    let (visit, is_over) = (standby.sites.expand("UPDATE {}.visits SET n = n + 1"), Arc::clone(&stop));
+    let visits = standby.sites.runtime.spawn(async move {
+        while !is_over.load(Ordering::Relaxed) {
+            conn.query_drop(&visit).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
     run_with_a_kill(&mut standby, OLD, &["rejoin", "shop"], (&mut random, 300));
     stop.store(true, Ordering::Relaxed);
     let sites = &standby.sites;
+    sites.runtime.block_on(visits).unwrap();
     let acknowledged = sites.runtime.block_on(orders).unwrap();
     as_application(&standby, NEW, "CALL {}.place('after the return')");
     sites.await_site_equal(&standby.server(NEW));

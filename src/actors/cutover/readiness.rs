@@ -373,10 +373,17 @@ impl Readiness<'_> {
                     .to_owned(),
             );
         } else if !routines.is_empty() {
-            self.target_settings.push(TargetSetting::OfflineMode);
-            let fix = Action::sql("SET PERSIST offline_mode = ON")
-                .on(Side::Target)
-                .note("The switch then also puts the source in offline_mode.");
+            let stopped = self.restricted_jobs(target, &[Task::Source, Task::Sink]);
+            let fix = if stopped.is_empty() {
+                self.target_settings.push(TargetSetting::OfflineMode);
+                Action::sql("SET PERSIST offline_mode = ON")
+                    .on(Side::Target)
+                    .note("The switch then also puts the source in offline_mode.")
+            } else {
+                Action::manual("stop the applications")
+                    .then(Action::rerun(&["--wait-for-quiet"]))
+                    .note(format!("offline_mode would stop these jobs: {}.", abbreviated_list(&stopped)))
+            };
             self.refuse(
                 &format!("any account can bypass read_only by using {}", format_objects(&routines)),
                 "definers that have neither SUPER nor CONNECTION_ADMIN",
@@ -408,18 +415,22 @@ impl Readiness<'_> {
         }
     }
 
+    /// Returns the other jobs that use the target for one of these tasks, with an account that is subject to `read_only` and `offline_mode`.
+    fn restricted_jobs(&self, target: &ServerReply, tasks: &[Task]) -> Vec<String> {
+        let is_restricted = |other: &JobSpec| {
+            let mut databases = tasks.iter().map(|task| other.database(*task));
+            databases
+                .any(|database| is_at(database, &target.address) && !target.survey.unrestricted_users.contains(&database.user))
+        };
+        let others = self.other_jobs().into_iter();
+        let restricted = others.filter(|(_, other, _)| target.survey.sees_all && is_restricted(other));
+        restricted.map(|(name, ..)| name).collect()
+    }
+
     /// Refuses a writable target. It does not advise `read_only` while that would stop another job.
     fn require_read_only(&mut self, target: &ServerReply) {
         let expected = "a target that rejects application writes until the switch opens it";
-        let is_stopped = |other: &JobSpec| {
-            let database = other.database(Task::Sink);
-            is_at(database, &target.address) && !target.survey.unrestricted_users.contains(&database.user)
-        };
-        let stopped = self
-            .other_jobs()
-            .into_iter()
-            .filter(|(_, other, _)| target.survey.sees_all && is_stopped(other));
-        let stopped: Vec<String> = stopped.map(|(name, ..)| name).collect();
+        let stopped = self.restricted_jobs(target, &[Task::Sink]);
         if !stopped.is_empty() {
             let found = format!(
                 "the target is writable, and read_only would stop these jobs: {}",
@@ -490,9 +501,10 @@ impl Readiness<'_> {
     async fn check_migration(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
         // Triggers and events are moved after the decision, when a missing privilege would leave both servers closed to writes.
         let has_triggers = source.objects.iter().any(|object| object.kind == ObjectKind::Trigger);
+        let drops_triggers = has_triggers && !self.cutover.options.no_failback;
         let moves_events = !self.cutover.events.is_empty();
         for (side, survey, is_needed) in [
-            ("source", source, moves_events || has_triggers),
+            ("source", source, moves_events || drops_triggers),
             ("target", target, moves_events),
         ] {
             if is_needed && !survey.may_define {

@@ -73,6 +73,12 @@ pub(super) fn keys_in_use(record: &JobRecord) -> Vec<SealKey> {
         .collect()
 }
 
+/// # Errors
+/// The objects of this key are missing on the target, or were changed.
+pub(crate) async fn require_stored(target: &mut RemoteServer<'_>, job: &JobId, key: &SealKey) -> Result<(), Diagnostic> {
+    load_objects(target, job, key).await.map(drop)
+}
+
 async fn keep(peer: PeerHandle, job: JobId, spec: JobSpec) {
     let mut keeper = ObjectKeeper {
         peer: &peer,
@@ -158,7 +164,7 @@ impl ObjectKeeper<'_> {
         }
         let mut target = RemoteServer::new(self.peer, self.spec, Task::Sink);
         let key = match self.stored.take().filter(|(stored, _)| *stored == objects) {
-            Some((_, key)) if load_objects(&mut target, self.job, &key).await.is_ok() => key,
+            Some((_, key)) if require_stored(&mut target, self.job, &key).await.is_ok() => key,
             _ => store_objects(&mut target, self.job, &objects, &self.peer.new_id(), &keys_in_use(record)).await?,
         };
         report.key = Some(key.clone());

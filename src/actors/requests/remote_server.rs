@@ -93,9 +93,13 @@ impl<'a> RemoteServer<'a> {
                 Err(fault) => faults.push(fault),
             }
         }
-        let telling = faults
-            .into_iter()
-            .min_by_key(|fault| (is_transient(fault), fault.code == ErrorCode::NoPeerForDatabase));
+        let telling = faults.into_iter().min_by_key(|fault| {
+            (
+                is_transient(fault),
+                fault.code.is_secret_error(),
+                fault.code == ErrorCode::NoPeerForDatabase,
+            )
+        });
         Err(telling.expect("at least one peer was asked"))
     }
 

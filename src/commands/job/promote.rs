@@ -9,7 +9,6 @@ use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused};
 use peer_cluster::job_table::JobRecord;
-use peer_mysql::cutover::takeover::load_objects;
 use peer_replication::cutover::failback::is_reversible;
 use peer_replication::cutover::{ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics};
@@ -21,6 +20,7 @@ use peer_replication::stream::TransactionSet;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::actors::cutover::standby::require_stored;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
@@ -338,7 +338,7 @@ async fn check(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec, promotion:
         }
         if spec.keeps_objects() {
             let key = promotion.objects_key.as_ref().ok_or_else(|| no_stored_objects(&job.name))?;
-            load_objects(&mut target, &job, key).await?;
+            require_stored(&mut target, &job, key).await?;
         }
         let obstacle = StandbyReport::of_job(record, spec).and_then(|report| report.obstacle);
         obstacle.map_or(Ok(()), |found| {

@@ -339,6 +339,13 @@ pub(super) async fn check_programs(
         return Ok(Vec::new());
     };
     if spec.keeps_objects() {
+        if credentials::permit_objects(session.connector(), spec).is_err() {
+            return Ok(vec![check.warn(
+                "the secret limits what may be sent, so the job may not read them",
+                "a secret without limits for objects = true",
+                Action::edit_job("set objects = false under [sink]"),
+            )]);
+        }
         return Ok(vec![check_object_privileges(check, spec, tables, grants)]);
     }
     let sql = format!(

@@ -226,7 +226,14 @@ mod tests {
             let mut file = json!({"name": "orders", "source": mysql, "sink": sink});
             add_implied_values(&mut file);
             let fields = json!(serde_json::from_value::<JobSpec>(file).expect("a job"));
-            let omitted_if_empty = ["/tables", "/exclude", "/filter", "/reschedule/unlimited"];
+            let omitted_if_empty = [
+                "/tables",
+                "/exclude",
+                "/filter",
+                "/reschedule/unlimited",
+                "/sink/objects",
+                "/sink/accounts",
+            ];
             for (pointer, key) in keys_below("", JobKey::root(), &fields) {
                 match fields.pointer(&pointer) {
                     Some(value) => assert!(key.default.as_ref().is_none_or(|default| default == value), "{pointer}"),

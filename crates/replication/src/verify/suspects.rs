@@ -149,6 +149,13 @@ impl Suspects {
         });
     }
 
+    /// Counts the remaining rows as differences. That is right if the target no longer follows the source.
+    pub fn accept_remaining(&mut self) {
+        let rows = std::mem::take(&mut self.rows);
+        self.proven
+            .extend(rows.iter().map(|(identity, suspect)| difference(identity, suspect)));
+    }
+
     /// Returns the rows that are proven to differ.
     pub fn into_differences(self) -> Vec<RowDifference> {
         self.proven

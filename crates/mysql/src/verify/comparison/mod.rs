@@ -666,6 +666,10 @@ impl<'a> TableComparison<'a> {
             let target = self.target_rows(self.rechecks(&suspects, &ranges)).await?;
             suspects.observe_target(&target);
         }
+        // An export saves the target's rows before they are overwritten, also those that keep changing on the source.
+        if self.args.export.is_some() && (self.args.applied)().is_some_and(|applied| applied.borrow().is_final) {
+            suspects.accept_remaining();
+        }
         self.update_result(|result| result.unsettled += suspects.open());
         Ok(suspects.into_differences())
     }
