@@ -283,6 +283,8 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
         sites.cli(&["alerts"]).to_string().contains("PEER2074").then_some(())
     });
     sites.peers.await_members(2);
+    standby.assert_refused(OLD, &["rejoin", "shop"], "RENAME TABLE");
+    sites.on_source(&["CREATE DATABASE {}_old", "RENAME TABLE {}.orders TO {}_old.orders"]);
     standby.run(OLD, &["rejoin", "shop"]);
     let saved = standby.saved("transactions.jsonl");
     assert!(

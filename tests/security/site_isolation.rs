@@ -90,12 +90,15 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
         order: Json::new(typed(order)),
     };
     let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_failback": false, "uses_offline_mode": false, "events": [] });
-    let object = json!({ "kind": "Procedure", "scope": cluster.schema.base, "name": "p", "table": null });
+    let id = json!(peer_replication::ids::JobId::new(job.clone(), Incarnation(1)));
+    let install =
+        |stage| json!({ "InstallObjects": { "job": id, "objects": "", "stage": stage, "allows_stronger_definers": true } });
     let requests = [
         order(json!({ "Hold": terms })),
-        order(
-            json!({ "Create": { "object": object, "settings": [], "statement": "CREATE DEFINER=`root`@`%` PROCEDURE `p`() DO 1" } }),
-        ),
+        order(json!({ "Demote": terms })),
+        order(install("Standby")),
+        order(install("Takeover")),
+        order(json!({ "ReadObjects": { "has_accounts": true } })),
         order(json!({ "Survey": ["mysql"] })),
         Request::DigestRows {
             job: job.clone(),

@@ -32,7 +32,9 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
         sees_all: sees_programs && sees_server,
         may_hold: (grants.has_or_super("SYSTEM_VARIABLES_ADMIN") || !flavor.has_variable("super_read_only"))
             && grants.has_or_super("CONNECTION_ADMIN"),
-        may_define: grants.lacking([ObjectNeed::NameDefiners], "").is_none(),
+        // With a binary log, MariaDB requires SUPER even to drop a trigger.
+        may_define: grants.lacking([ObjectNeed::NameDefiners], "").is_none()
+            && (!flavor.server().is_mariadb() || grants.has_global("SUPER")),
         account: grants.account().to_owned(),
         ..ServerSurvey::default()
     };

@@ -142,6 +142,8 @@ impl JobGrants {
                 account.grant(Always, "SELECT", scope, reason);
             }
             account.grant_to_create_programs(&schemas);
+            let reason = "only for --objects: creates and drops triggers while the binary log is enabled";
+            account.grant_on(&[ServerClass::MariaDb], Objects, "SUPER", EVERYTHING, reason);
             let reason = "only for --objects: creates accounts, and grants them their privileges on these schemas";
             account.grant_needs(Objects, ObjectNeed::to_create(ItemKind::Account), &schemas, reason);
             for scope in &schemas {
