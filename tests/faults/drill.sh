@@ -63,8 +63,8 @@ as_kea() { MYSQL_PWD=secret scripts/mysql client "$work/$1" --user="$application
 start_standby() {
     operate sh-1 init "mysql://${ADDRESS[source]}/$schema" "mysql://${ADDRESS[target]}/$schema" --name "$job"
     printf 'accounts = true\nmeta_schema = "%s"\n' "$meta" >>"$case_dir/$job.toml"
-    operate sh-1 grants "$job.toml" --apply=source --trust-server >/dev/null 2>&1
-    operate bj-1 grants "$job.toml" --apply=target --trust-server >/dev/null 2>&1
+    operate sh-1 grants "$job.toml" --apply=source >/dev/null 2>&1
+    operate bj-1 grants "$job.toml" --apply=target >/dev/null 2>&1
     await 60 "both peers know of both secrets" ask sh-1 check "$case_dir/$job.toml" >/dev/null
     operate sh-1 submit "$job.toml" --wait
     begin_audit
