@@ -20,6 +20,7 @@ use crate::cli::client::{Client, PeerFlags};
 use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
+use crate::commands::inspect::status::Status;
 use crate::commands::job::promote::{Promote, PromoteView, PromotionPlan, PromotionStep, no_stored_objects, require_progress};
 use crate::telemetry::terminal;
 
@@ -80,6 +81,10 @@ impl Promotion<'_> {
             let summary = self.check().await.map_err(CommandError::failed)?;
             if self.command.check {
                 self.log.add(summary);
+                let status = Status {
+                    job: self.spec.name.clone(),
+                };
+                self.log.add(self.client.fetch(&status).await?.1.headline.to_string());
                 self.log.add(format!("Checked: {} could take over.", view.target));
                 return Ok(());
             }

@@ -84,8 +84,8 @@ pub(super) fn run(command: &Rejoin, peer: &PeerFlags, is_json: bool) -> Result<u
     };
     watch::follow(&client, &submitted, FOLLOW_TIMEOUT, false, |_| {
         Ok(format!(
-            "The old source follows the new primary. To return the applications, run `peer switch {back} --prepare`, and then \
-             `peer switch {back}`."
+            "The old source follows the new primary. To return the applications, run `peer switch {back} --prepare=source` in the other \
+             site, and then `peer switch {back} --prepare=target` and `peer switch {back}` here."
         ))
     })
 }
@@ -104,7 +104,7 @@ impl Return<'_> {
         let mut source = self.runtime.block_on(logging_in)?;
         let transactions = self.unused_path("transactions.jsonl");
         let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
-        let (objects, tables) = self
+        let (objects, tables, is_offline) = self
             .runtime
             .block_on(close(&mut source, &self.spec.name, &self.plan.id))
             .map_err(CommandError::failed)?;
@@ -113,6 +113,10 @@ impl Return<'_> {
             "Made {} read-only, with all its schemas.",
             format_address(host, *port)
         ));
+        if is_offline {
+            self.log
+                .add("Turned on offline_mode, because an administrator's routine could write despite read_only.");
+        }
         let saved = self.save_transactions(&source, draft, transactions)?;
         self.save_programs(&objects)?;
         self.runtime.block_on(prepare(&source, self.spec, &objects))?;
@@ -157,9 +161,11 @@ impl Return<'_> {
             self.log.add(format!(
                 "Note: that file is incomplete: {gap}. The differing rows are saved too."
             ));
-        } else if saved.table_statements > 0 {
-            self.log
-                .add("Note: that file has statements that changed tables, and may lack earlier changes of those tables.");
+        } else if saved.statements > 0 {
+            self.log.add(
+                "Note: that file also has statements. If one has altered, renamed or dropped a table, the file may lack that table's \
+                 earlier changes.",
+            );
         }
         self.files.push(path);
         Ok(saved)
@@ -204,6 +210,16 @@ impl Return<'_> {
         self.files.push(path);
         let unsaved = unsaved_tables(&report, &unread, saved, tables);
         if unsaved.is_empty() {
+            let names = tables.iter().map(ToString::to_string);
+            let own: Vec<String> = names
+                .filter(|name| report.tables.iter().all(|table| table.target != *name))
+                .collect();
+            if !own.is_empty() {
+                self.log.add(format!(
+                    "Note: the failback job leaves {} alone. Their rows may refer to rows that it deletes or replaces.",
+                    abbreviated_list(&own)
+                ));
+            }
             return Ok(());
         }
         let found = format!(
@@ -234,16 +250,16 @@ impl Return<'_> {
 /// Returns the tables of which the old source may have values that are in neither file.
 fn unsaved_tables(report: &VerifyReport, unread: &[String], saved: &SavedTransactions, existing: &[TableName]) -> Vec<String> {
     let unsaved = report.tables.iter().filter(|table| {
-        let is_compared = table.is_complete() && !unread.contains(&table.source);
-        // A comparison leaves out the columns that only one side has.
+        let is_compared = table.is_complete() && !table.has_extra_columns && !unread.contains(&table.source);
         let is_saved = is_compared && (saved.gap.is_none() || table.definition_differences.is_empty());
         !is_saved && existing.iter().any(|name| name.to_string() == table.target)
     });
     unsaved.map(|table| table.target.clone()).collect()
 }
 
-/// Closes the old source to applications, and returns its programs and tables. `id` is that of the promotion.
-async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<(ObjectSet, Vec<TableName>), Diagnostic> {
+/// Closes the old source to applications, and returns its programs, its tables and whether it is now in `offline_mode`. `id`
+/// is that of the promotion.
+async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<(ObjectSet, Vec<TableName>, bool), Diagnostic> {
     let (objects, _) = read_objects(source, false).await?;
     let survey = source
         .run(&ServerCommand::Survey(objects.schemas.keys().cloned().collect()))
@@ -273,8 +289,9 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
             && survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event),
         ..CutoverParams::default()
     };
+    let is_offline = terms.uses_offline_mode;
     source.run(&ServerCommand::Rejoin(terms)).await?;
-    Ok((objects, survey.tables))
+    Ok((objects, survey.tables, is_offline))
 }
 
 /// Makes the old source a target for the failback job.

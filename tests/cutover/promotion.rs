@@ -274,6 +274,7 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
         "ALTER DEFINER = app VIEW {}.items AS SELECT 'late' AS item",
         "CREATE TABLE {}.late (id INT PRIMARY KEY)",
         "INSERT INTO {}.late VALUES (4711)",
+        "ALTER TABLE {}.audit ADD late INT DEFAULT 1",
     ]);
     standby.run(NEW, &PROMOTE);
     sites.on_site(NEW, &["ALTER TABLE {}.orders ADD note TEXT"]);
@@ -283,9 +284,16 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
         sites.cli(&["alerts"]).to_string().contains("PEER2074").then_some(())
     });
     sites.peers.await_members(2);
-    standby.assert_refused(OLD, &["rejoin", "shop"], "RENAME TABLE");
-    sites.on_source(&["CREATE DATABASE {}_old", "RENAME TABLE {}.orders TO {}_old.orders"]);
-    standby.run(OLD, &["rejoin", "shop"]);
+    standby.assert_refused(
+        OLD,
+        &["rejoin", "shop"],
+        &sites.expand("{}.audit, {}.orders cannot be compared"),
+    );
+    sites.on_source(&[
+        "CREATE DATABASE {}_old",
+        "RENAME TABLE {}.orders TO {}_old.orders, {}.audit TO {}_old.audit",
+    ]);
+    assert!(standby.run(OLD, &["rejoin", "shop"]).contains(".late alone"));
     let saved = standby.saved("transactions.jsonl");
     assert!(
         ["'late' AS item", "CREATE TABLE", "4711"]
@@ -298,4 +306,7 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
     standby.await_text(OLD, "SELECT GROUP_CONCAT(item ORDER BY item) FROM {}.items", "first,second");
     assert_eq!(sites.site_text(OLD, "SELECT COUNT(note) FROM {}.orders"), "0");
     standby.await_status(OLD, "shop", "nothing needs attention", |status| status["health"] == "ok");
+    standby.assert_refused(OLD, &["switch", "shop-back", "--check"], "only the target has");
+    sites.on_source(&["RENAME TABLE {}.late TO {}_old.late"]);
+    standby.run(OLD, &["switch", "shop-back"]);
 }

@@ -471,6 +471,19 @@ impl Readiness<'_> {
                 fix,
             );
         }
+        let selector = ObjectSelector::new(self.spec);
+        let is_extra = |table: &&TableName| selector.has_table(table) && !own.contains(table) && !source.tables.contains(table);
+        let extra: Vec<_> = target.tables.iter().filter(is_extra).collect();
+        if !extra.is_empty() && !self.cutover.options.no_failback && is_reversible(self.spec) {
+            self.refuse(
+                &format!(
+                    "only the target has {}, whose rows the failback job would not copy",
+                    names(extra)
+                ),
+                "the same tables on both sides",
+                "on the target, move these tables to another schema with RENAME TABLE",
+            );
+        }
     }
 
     /// When switching back, recovers the `hosts` list (primary and standbys) of the server that is now the target. A job stores

@@ -286,8 +286,8 @@ async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> 
         Err(_) => format!("no answer within {} s", PROBE_TIMEOUT.as_secs()),
     };
     Ok(format!(
-        "The source {source} cannot be reached ({reason}). A cut link looks the same as a lost site: if applications still write to \
-         it, both servers will accept writes."
+        "No peer can reach the source {source} ({reason}). A cut link looks the same as a lost site, and so does a dead peer: if \
+         applications still write to the source, both servers will accept writes."
     ))
 }
 

@@ -37,7 +37,9 @@ pub struct SavedTransactions {
     /// The transactions that changed rows of the job's tables, or ran a statement.
     pub transactions: u64,
     pub row_changes: u64,
-    /// The statements that may have changed the job's tables. Rows that were logged before such a statement may be missing.
+    /// Rows that were logged before a statement may be missing, if that has changed or removed their table.
+    pub statements: u64,
+    /// The statements that may have changed one of the job's present tables.
     pub table_statements: u64,
     /// Why a part of the log could not be read; `None` if all of it was.
     pub gap: Option<String>,
@@ -169,6 +171,7 @@ impl LogWriter<'_> {
                     default_schema,
                     affects_tables,
                 } if affects_tables || !text.contains(&self.meta_schema) => {
+                    self.saved.statements += 1;
                     self.saved.table_statements += u64::from(affects_tables);
                     self.write(&Content::Statement {
                         schema: default_schema,

@@ -23,6 +23,8 @@ pub struct OutlineComparison {
     pub differences: Vec<String>,
     /// Harmless differences, and parts that were not compared.
     pub notes: Vec<String>,
+    /// Whether the target has columns that the source lacks. Their values are not compared.
+    pub has_extra_columns: bool,
     /// Why the definitions could not be compared at all.
     pub failure: Option<String>,
 }
@@ -79,6 +81,7 @@ pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline
             .extend(wider.map(|(column, _)| format!("column `{}` also accepts rows that the source table lacks", column.name)));
     }
     for difference in differences(&expected.table, actual) {
+        found.has_extra_columns |= (difference.kind, difference.part) == (Discrepancy::Extra, TablePart::Column);
         let list = if is_harmless(&difference, table) {
             &mut found.notes
         } else {

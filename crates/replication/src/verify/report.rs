@@ -117,6 +117,9 @@ pub struct TableResult {
     /// The differences between the table definitions, one sentence per difference.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub definition_differences: Vec<String>,
+    /// See `OutlineComparison::has_extra_columns`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_extra_columns: bool,
     /// Harmless differences of the definitions, and the parts that were not compared.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub definition_notes: Vec<String>,
@@ -255,6 +258,7 @@ impl VerifyReport {
         let result = &mut self.tables[table];
         result.definition_differences = found.differences;
         result.definition_notes = found.notes;
+        result.has_extra_columns = found.has_extra_columns;
         result.failure = found.failure.map(Redactable::from);
     }
 

@@ -136,6 +136,9 @@ pub struct StatusView {
     /// How far the job's promotion has come; absent unless one has begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionState>,
+    /// See `Cutover::awaits_rejoin`.
+    #[serde(skip)]
+    pub awaits_rejoin: bool,
     /// What becomes of the views, stored programs and accounts; absent unless the target is a copy of whole schemas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,
@@ -219,6 +222,7 @@ impl StatusView {
             view.switch = Some(phase);
             view.switched_to = (phase >= CutoverPhase::Committed).then(|| format!("{}:{}", target.0, target.1));
         }
+        view.awaits_rejoin = Cutover::awaits_rejoin(record);
         view.takeover_obstacle = takeover_obstacle(seen);
         if let Some(spec) = &seen.spec {
             view.objects = StandbyReport::describe(record, spec);

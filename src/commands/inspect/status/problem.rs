@@ -122,6 +122,10 @@ fn reason(view: &StatusView) -> Redactable {
 }
 
 fn promoted(view: &StatusView) -> Option<Problem> {
+    if view.awaits_rejoin {
+        let fix = "run `peer rejoin` for the promoted job again, in the old site";
+        return Some(Problem::new("the old source has not rejoined yet", reason(view), fix));
+    }
     let rejoin = Action::job_command("rejoin", &[]);
     Some(match (view.promotion?, &view.source_breach) {
         (PromotionState::Unfinished, _) => Problem::new("the promotion is unfinished", "", Action::job_command("promote", &[])),
