@@ -308,5 +308,6 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
     standby.await_status(OLD, "shop", "nothing needs attention", |status| status["health"] == "ok");
     standby.assert_refused(OLD, &["switch", "shop-back", "--check"], "only the target has");
     sites.on_source(&["RENAME TABLE {}.late TO {}_old.late"]);
+    standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);
     standby.run(OLD, &["switch", "shop-back"]);
 }
