@@ -15,6 +15,7 @@ revive_site() { start_server source; start_again sh-1; }
 drill() {
     local application=kea_${case//-/_} meta=meta_${case//-/_} last_commit
     trap reopen_servers EXIT
+    renew_servers
     install_kea
     start_peers sh-1 bj-1
     start_standby
@@ -51,6 +52,15 @@ drill() {
     touch "$case_dir/is-judged"
 }
 
+# Earlier cases have left XA transactions and programs of root, which would need more privileges.
+renew_servers() {
+    local server
+    for server in source target; do
+        scripts/mysql remove "$work/$server"
+        start_server "$server"
+    done
+}
+
 # Kea's manual asks for log_bin_trust_function_creators, without which its account cannot create triggers.
 install_kea() {
     need_unpacked kea-admin
@@ -65,10 +75,11 @@ start_standby() {
     printf 'accounts = true\nmeta_schema = "%s"\n' "$meta" >>"$case_dir/$job.toml"
     operate sh-1 grants "$job.toml" --apply=source >/dev/null 2>&1
     operate bj-1 grants "$job.toml" --apply=target >/dev/null 2>&1
-    await 60 "both peers know of both secrets" ask sh-1 check "$case_dir/$job.toml" >/dev/null
+    await 60 "both peers know of both secrets" passes_check
     operate sh-1 submit "$job.toml" --wait
     begin_audit
 }
+passes_check() { operate sh-1 check "$job.toml" 2>"$case_dir/check.txt"; }
 
 # operate PEER ARGUMENTS…: runs a command as the operator of that machine, and shows its output.
 operate() (
