@@ -228,7 +228,7 @@ impl Return<'_> {
         );
         let fix =
             Action::manual("move these tables to another schema on the old source, with RENAME TABLE").then(Action::rerun(&[]));
-        Err(self.refusal(&found, fix.note("The failback job then copies them anew.")))
+        Err(self.refusal(&found, fix.note("The failback job then copies them again.")))
     }
 
     /// Returns a path for `JOB-name` that does not exist. A repeated run gets `JOB-2-name`.

@@ -209,7 +209,7 @@ fn address((host, port): &(String, u16)) -> String {
     format_address(host, *port)
 }
 
-/// Refuses a job whose target cannot stand in for its source.
+/// Refuses a job whose target cannot replace its source.
 fn require_standby(spec: &JobSpec, record: &JobRecord) -> Result<(), Diagnostic> {
     spec.require_mysql("`peer promote`")?;
     let is_switched = |cutover: Cutover| !cutover.is_promotion && cutover.phase >= CutoverPhase::Committed;
