@@ -7,6 +7,7 @@ use mysql_async::prelude::Queryable;
 use super::standby::{LIMIT, NEW, OLD, Standby};
 use crate::support::random::Random;
 use crate::support::servers::{self, Server};
+use crate::support::wait::until;
 
 /// Every view and routine with its definition and context.
 const OBJECTS: &str = "SELECT CONCAT_WS(' ', 'view', TABLE_NAME, DEFINER, SECURITY_TYPE, CHECK_OPTION, COLLATION_CONNECTION, VIEW_DEFINITION) \
@@ -14,6 +15,13 @@ const OBJECTS: &str = "SELECT CONCAT_WS(' ', 'view', TABLE_NAME, DEFINER, SECURI
     UNION ALL SELECT CONCAT_WS(' ', ROUTINE_TYPE, ROUTINE_NAME, DEFINER, SECURITY_TYPE, SQL_MODE, COLLATION_CONNECTION, \
     DATABASE_COLLATION, ROUTINE_COMMENT, DTD_IDENTIFIER, ROUTINE_DEFINITION) FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = '{}' \
     UNION ALL SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{}' ORDER BY 1";
+const SCHEMA_COLLATION: &str = "SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{}'";
+/// Lets a job create functions whose definer is `app` on its target.
+const ALLOW_FUNCTIONS: [&str; 3] = [
+    "CREATE USER app",
+    "GRANT ALL ON {}.* TO app",
+    "SET GLOBAL log_bin_trust_function_creators = ON",
+];
 
 fn objects(standby: &Standby, server: Server) -> Vec<String> {
     let sql = standby.sites.expand(OBJECTS);
@@ -39,7 +47,7 @@ fn random_statements(random: &mut Random) -> Vec<String> {
     let view = format!("{definer} {security} VIEW v{number}");
     let statements = [
         format!("CREATE OR REPLACE {view} AS SELECT id, {value} AS c FROM orders WHERE id > {other} WITH CHECK OPTION"),
-        format!("CREATE OR REPLACE ALGORITHM = TEMPTABLE {view} (a, b) AS SELECT item, fixed() FROM base"),
+        format!("CREATE OR REPLACE ALGORITHM = TEMPTABLE {view} (a, b) AS SELECT item, answer() FROM base"),
         format!("ALTER {view} AS SELECT {value} AS c"),
         format!("DROP VIEW v{number}"),
         format!("RENAME TABLE v{number} TO v{other}"),
@@ -68,17 +76,10 @@ fn p11_random_statements_give_the_views_and_routines_of_the_native_replica() {
     let sites = &standby.sites;
     let replica = servers::start_series("8.4", "replica", &[]);
     sites.on_source(&[
-        "CREATE FUNCTION {}.fixed() RETURNS INT DETERMINISTIC RETURN 1",
+        "CREATE FUNCTION {}.answer() RETURNS INT DETERMINISTIC RETURN 1",
         "CREATE VIEW {}.base AS SELECT item FROM {}.orders",
     ]);
-    sites.on_site(
-        NEW,
-        &[
-            "CREATE USER app",
-            "GRANT ALL ON {}.* TO app",
-            "SET GLOBAL log_bin_trust_function_creators = ON",
-        ],
-    );
+    sites.on_site(NEW, &ALLOW_FUNCTIONS);
     standby.start_job("", &["--objects"]);
     for seed in 0..std::env::var("OBJECT_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap()) {
         let mut random = Random(seed);
@@ -106,6 +107,61 @@ fn p11_random_statements_give_the_views_and_routines_of_the_native_replica() {
         let status = sites.peers.any().status("shop").unwrap();
         assert_eq!(objects(&standby, standby.server(NEW)), expected, "seed {seed}: {status:#}");
     }
+}
+
+/// Returns while the job is creating 200 functions on the target. Each needs a temporary change of the schema's collation, and the target
+/// prints each differently than the source.
+fn begin_long_reconciliation(word: &str) -> Standby {
+    let standby = Standby::new(word, ["5.7", "8.4"]);
+    let sites = &standby.sites;
+    let create = |number| format!("CREATE DEFINER = app FUNCTION {{}}.f{number}() RETURNS INT DETERMINISTIC RETURN 1;");
+    sites.on_source(&[
+        "ALTER DATABASE {} COLLATE utf8mb4_unicode_ci",
+        &(0..200).map(create).collect::<String>(),
+        "ALTER DATABASE {} COLLATE utf8mb4_general_ci",
+    ]);
+    sites.on_site(NEW, &ALLOW_FUNCTIONS);
+    standby.start_job("", &["--objects"]);
+    let has_functions = "SELECT COUNT(*) > 0 FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = '{}'";
+    standby.await_text(NEW, has_functions, "1");
+    standby
+}
+
+/// Changes the schema's collation on the source, and asserts that the target has it once the functions are complete.
+fn assert_new_collation_arrives(standby: &mut Standby, meanwhile: impl FnOnce(&mut Standby)) {
+    standby.sites.on_source(&[
+        "ALTER DATABASE {} COLLATE utf8mb4_bin",
+        "INSERT INTO {}.audit VALUES ('marker')",
+    ]);
+    meanwhile(standby);
+    standby.await_text(NEW, "SELECT COUNT(*) FROM {}.audit", "1");
+    standby.await_objects("shop", "on the target: 200 functions");
+    assert_eq!(standby.sites.site_text(NEW, SCHEMA_COLLATION), "utf8mb4_bin");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn reconciliation_does_not_undo_a_concurrent_alter_database() {
+    assert_new_collation_arrives(&mut begin_long_reconciliation("concurrent"), |_| {});
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn interrupted_reconciliation_does_not_undo_a_later_alter_database() {
+    let mut standby = begin_long_reconciliation("interrupted");
+    standby.sites.peers.members[NEW].kill();
+    // The kill leaves this record unless it falls between two functions.
+    let record = "REPLACE INTO peer_meta.installed_object VALUES ('shop', 'schema', '{}', '', 'utf8mb4_general_ci', '')";
+    standby.sites.on_site(NEW, &[record]);
+    assert_new_collation_arrives(&mut standby, |standby| standby.sites.peers.members[NEW].restart(None));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn switch_check_accepts_objects_that_the_job_is_creating() {
+    let standby = begin_long_reconciliation("creating");
+    standby.run(OLD, &["switch", "shop", "--prepare=source"]);
+    standby.run(NEW, &["switch", "shop", "--prepare=target"]);
 }
 
 #[test]
@@ -137,7 +193,7 @@ fn job_neither_replaces_nor_drops_an_object_of_the_target() {
     assert_eq!(sites.site_text(NEW, views), "edited,own");
     assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "2");
     assert!(standby.run(NEW, &["verify", "shop"]).contains(".edited"));
-    crate::support::wait::until("the alert", LIMIT, || {
+    until("the alert", LIMIT, || {
         sites
             .cli(&["alerts"])
             .to_string()

@@ -38,6 +38,7 @@ pub mod group_primaries;
 pub mod local_server;
 pub mod login;
 pub mod meta_schema;
+mod object_lock;
 mod object_store;
 pub mod objects;
 mod packet_socket;

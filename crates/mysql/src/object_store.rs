@@ -11,6 +11,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
+use crate::object_lock::ObjectLock;
 use crate::session::Session;
 
 const INSTALLED: &str = "installed_object";
@@ -131,7 +132,7 @@ impl ObjectRecords {
 }
 
 /// Drops the job's own views that have the name of one of these new tables. The source has dropped such a view earlier in its log,
-/// but objects are reconciled only after the job has applied that part of the log.
+/// but objects are reconciled only after the job has applied that part of the log. The job creates no view until the session ends.
 pub(crate) async fn drop_replaced_views(
     session: &mut Session,
     meta_schema: &str,
@@ -141,6 +142,7 @@ pub(crate) async fn drop_replaced_views(
     if tables.is_empty() {
         return Ok(());
     }
+    ObjectLock::Schemas.acquire(session, meta_schema, job).await?;
     let mut records = ObjectRecords::read(session, meta_schema, Some(job)).await?;
     for table in tables {
         let item = ItemName::new(ItemKind::View, &table.schema, &table.table);
@@ -154,6 +156,19 @@ pub(crate) async fn drop_replaced_views(
         }
     }
     Ok(())
+}
+
+/// Must precede a change of the schema's default collation, which a running or interrupted installer would otherwise undo when it
+/// restores the collation that it has saved. The job creates no program until the session ends.
+pub(crate) async fn discard_saved_collation(
+    session: &mut Session,
+    meta_schema: &str,
+    job: &JobName,
+    schema: &str,
+) -> Result<(), Error> {
+    ObjectLock::Schemas.acquire(session, meta_schema, job).await?;
+    let mut records = ObjectRecords::read(session, meta_schema, Some(job)).await?;
+    records.forget(session, &ItemName::new(ItemKind::Schema, schema, "")).await
 }
 
 /// Stores one version in a single transaction, and deletes the old versions that are not in `kept`. Requires the meta schema.

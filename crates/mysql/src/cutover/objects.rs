@@ -1,20 +1,16 @@
 //! The commands that read a job's objects on its source, and install them on its target.
 
-use std::time::Duration;
-
 use peer_replication::ids::JobId;
 use peer_replication::job::JobSpec;
 use peer_replication::objects::{InstallReport, InstallStage, ObjectSelector, PackedObjects};
 use peer_replication::ownership::FenceRow;
 
 use crate::error::Error;
+use crate::object_lock::ObjectLock;
 use crate::objects::install::{self, InstallPlan};
 use crate::objects::read;
 use crate::session::Session;
 use crate::sink::ownership::{Meta, fence_row};
-
-/// How long a run waits for another one for the same job.
-const LOCK_WAIT: Duration = Duration::from_secs(8);
 
 pub(super) async fn read(session: &mut Session, spec: &JobSpec, has_accounts: bool) -> Result<PackedObjects, Error> {
     let objects = read::of_job(session, spec, has_accounts).await?;
@@ -42,16 +38,15 @@ pub(super) async fn install(
     let protected = meta.protected(session).await?;
     objects.schemas.retain(|schema, _| !protected.contains(schema));
     objects.confine(&ObjectSelector::new(spec));
-    if plan.stage != InstallStage::Check {
-        // A takeover closes the fence before it takes this lock, so no earlier stage can run after it.
-        if !session
-            .get_lock(&format!("peer-objects-{:.50}", job.name.0), LOCK_WAIT)
-            .await?
-        {
-            return Err(Error::lost(session.address(), "another peer is creating the job's objects"));
-        }
+    let precedes_takeover = matches!(plan.stage, InstallStage::Standby | InstallStage::Preparation);
+    if precedes_takeover && plan.is_permitted {
+        ObjectLock::Schemas.acquire(session, meta.schema(), &job.name).await?;
+    }
+    ObjectLock::Installer.acquire(session, meta.schema(), &job.name).await?;
+    if precedes_takeover {
+        // A takeover closes the fence before it takes its lock, so no earlier stage can run after it.
         let fence = fence_row::read(session, &meta, job).await?;
-        if plan.stage != InstallStage::Takeover && fence.is_none_or(|fence| fence.owner_name == FenceRow::RETIRED) {
+        if fence.is_none_or(|fence| fence.owner_name == FenceRow::RETIRED) {
             return Err(session.unexpected(
                 "a job that was switched, promoted or purged",
                 "a job that writes to the target",

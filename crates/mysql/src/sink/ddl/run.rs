@@ -23,7 +23,6 @@ use tracing::warn;
 
 use crate::error::Error;
 use crate::error_fix::schema_change_fix;
-use crate::object_store;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;
@@ -69,15 +68,6 @@ pub(crate) struct DdlRun {
     is_refused: bool,
     /// Whether planning failed because an operator must approve the plan.
     has_objection: bool,
-}
-
-/// Returns the names that a step gives to tables.
-fn new_names(step: &DdlStep) -> Vec<&TableName> {
-    match step {
-        DdlStep::Create { table, .. } | DdlStep::Replace { table, .. } => vec![table],
-        DdlStep::Rename { pairs, .. } => pairs.iter().map(|(_, to)| to).collect(),
-        _ => Vec::new(),
-    }
 }
 
 impl DdlRun {
@@ -152,10 +142,6 @@ impl DdlRun {
             } else {
                 no_equivalent(&run.at, &missing)
             });
-        }
-        if run.at.mode == DdlMode::Apply {
-            let names: Vec<&TableName> = ddl.steps.iter().flat_map(new_names).collect();
-            object_store::drop_replaced_views(&mut run.session, run.at.meta.schema(), &run.at.job.name, &names).await?;
         }
         Ok(run)
     }

@@ -20,6 +20,7 @@ use peer_schema::table::{ColumnRole, RowProvenance, TableSchema, TableState};
 use tracing::{info, warn};
 
 use crate::error::Error;
+use crate::object_store;
 use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
 use crate::sink::ddl::alteration::{self, Alteration};
@@ -55,6 +56,10 @@ pub(super) struct Steps<'a> {
 
 impl Steps<'_> {
     pub(super) async fn run(mut self) -> Result<(), Error> {
+        if self.applies() {
+            let names: Vec<&TableName> = self.at.ddl.steps.iter().flat_map(new_names).collect();
+            object_store::drop_replaced_views(self.session, self.at.meta.schema(), &self.at.job.name, &names).await?;
+        }
         for step in self.at.ddl.steps.clone() {
             Box::pin(self.step(&step)).await?;
         }
@@ -481,10 +486,20 @@ impl Steps<'_> {
         self.at.outcome.set_collation(schema, collation);
         if self.applies() {
             for target in self.at.outcome.exclusive_target_schemas() {
+                object_store::discard_saved_collation(self.session, self.at.meta.schema(), &self.at.job.name, target).await?;
                 create::set_collation(self.session, target, collation).await?;
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the names that a step gives to tables.
+fn new_names(step: &DdlStep) -> Vec<&TableName> {
+    match step {
+        DdlStep::Create { table, .. } | DdlStep::Replace { table, .. } => vec![table],
+        DdlStep::Rename { pairs, .. } => pairs.iter().map(|(_, to)| to).collect(),
+        _ => Vec::new(),
     }
 }
 
