@@ -285,8 +285,7 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
         id: id.to_owned(),
         events: objects.enabled_events(),
         // Any account could otherwise write through a routine whose definer is an administrator.
-        uses_offline_mode: survey.limited_flavor.is_none()
-            && survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event),
+        uses_offline_mode: survey.has_safe_offline_mode && survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event),
         ..CutoverParams::default()
     };
     let is_offline = terms.uses_offline_mode;

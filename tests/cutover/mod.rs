@@ -4,6 +4,7 @@ mod failover;
 mod groups;
 mod moves;
 mod objects;
+mod offline_mode;
 mod process_list;
 mod promotion;
 mod standby;

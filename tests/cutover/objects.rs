@@ -190,7 +190,7 @@ fn job_neither_replaces_nor_drops_an_object_of_the_target() {
     });
     assert!(status["takeover_obstacle"].to_string().contains(".edited"), "{status:#}");
     let views = "SELECT GROUP_CONCAT(TABLE_NAME ORDER BY 1) FROM information_schema.VIEWS WHERE TABLE_SCHEMA = '{}'";
-    assert_eq!(sites.site_text(NEW, views), "edited,own");
+    standby.await_text(NEW, views, "edited,own");
     assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "2");
     assert!(standby.run(NEW, &["verify", "shop"]).contains(".edited"));
     until("the alert", LIMIT, || {

@@ -99,7 +99,7 @@ fn mysql_5_7_is_switched_to_8_4_and_back() {
             "GRANT ALL ON shop.* TO app",
             "CREATE VIEW shop.items AS SELECT item FROM shop.orders",
             "CREATE FUNCTION shop.one() RETURNS INT DETERMINISTIC RETURN 1",
-            "CREATE PROCEDURE shop.clear() DELETE FROM orders",
+            "CREATE DEFINER = app PROCEDURE shop.clear() DELETE FROM orders",
             "CREATE DEFINER = app TRIGGER shop.trimmed BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.item = TRIM(NEW.item)",
             "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
         ],

@@ -366,30 +366,7 @@ impl Readiness<'_> {
                 "disable the event with ALTER EVENT",
             );
         }
-        self.cutover.uses_offline_mode = target.is_offline;
-        if target.is_offline {
-            self.cutover.steps.push(
-                "Note: the source will be in offline_mode, as the target is now. That disconnects its applications and replicas."
-                    .to_owned(),
-            );
-        } else if !routines.is_empty() {
-            let stopped = self.restricted_jobs(target, &[Task::Source, Task::Sink]);
-            let fix = if stopped.is_empty() {
-                self.target_settings.push(TargetSetting::OfflineMode);
-                Action::sql("SET PERSIST offline_mode = ON")
-                    .on(Side::Target)
-                    .note("The switch then also puts the source in offline_mode.")
-            } else {
-                Action::manual("stop the applications")
-                    .then(Action::rerun(&["--wait-for-quiet"]))
-                    .note(format!("offline_mode would stop these jobs: {}.", abbreviated_list(&stopped)))
-            };
-            self.refuse(
-                &format!("any account can bypass read_only by using {}", format_objects(&routines)),
-                "definers that have neither SUPER nor CONNECTION_ADMIN",
-                fix,
-            );
-        }
+        self.check_offline_mode(source, target, &routines);
         for (side, survey) in [("source", &source.survey), ("target", &target.survey)]
             .into_iter()
             .skip(usize::from(!has_failback))
@@ -412,6 +389,38 @@ impl Readiness<'_> {
             self.cutover.steps.push(format!(
                 "Note: {accounts} can still write despite read_only. A write to the old source raises an alert."
             ));
+        }
+    }
+
+    /// Only `offline_mode` keeps applications from `routines`, which can write despite `read_only`. The switch uses it if the target does.
+    fn check_offline_mode(&mut self, source: &ServerReply, target: &ServerReply, routines: &[ServerObject]) {
+        const UNSAFE: &str =
+            "The switch uses offline_mode only with MySQL 8.0.15 or later, because it can hang an earlier server.";
+        let is_safe = source.survey.has_safe_offline_mode && target.survey.has_safe_offline_mode;
+        let stop_applications = Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"]));
+        self.cutover.uses_offline_mode = target.is_offline && is_safe;
+        if self.cutover.uses_offline_mode {
+            self.cutover.steps.push(
+                "Note: the source will be in offline_mode, as the target is now. That disconnects its applications and replicas."
+                    .to_owned(),
+            );
+        } else if !routines.is_empty() {
+            let stopped = self.restricted_jobs(target, &[Task::Source, Task::Sink]);
+            let fix = if !is_safe {
+                stop_applications.note(UNSAFE)
+            } else if stopped.is_empty() {
+                self.target_settings.push(TargetSetting::OfflineMode);
+                Action::sql("SET PERSIST offline_mode = ON")
+                    .on(Side::Target)
+                    .note("The switch then also puts the source in offline_mode.")
+            } else {
+                stop_applications.note(format!("offline_mode would stop these jobs: {}.", abbreviated_list(&stopped)))
+            };
+            self.refuse(
+                &format!("any account can bypass read_only by using {}", format_objects(routines)),
+                "definers that have neither SUPER nor CONNECTION_ADMIN",
+                fix,
+            );
         }
     }
 

@@ -268,9 +268,14 @@ impl<'a> LockedDecision<'a> {
             WriteMode::ReadOnly => ["read_only = ON", "super_read_only = OFF"],
             WriteMode::SuperReadOnly => ["super_read_only = ON", "read_only = ON"],
         };
-        let offline = (access.is_offline || self.server.access.is_offline)
-            .then(|| format!("offline_mode = {}", u8::from(access.is_offline)));
         let flavor = self.session.flavor();
+        // An operator may have turned on `offline_mode` where that is unsafe. Repeating the assignment has the same risk.
+        let assigns_offline = if access.is_offline {
+            flavor.has_safe_offline_mode()
+        } else {
+            self.server.access.is_offline
+        };
+        let offline = assigns_offline.then(|| format!("offline_mode = {}", u8::from(access.is_offline)));
         let scope = if flavor.can_persist() { scope } else { "GLOBAL" };
         let is_known = |assignment: &&str| flavor.has_variable(assignment.split(' ').next().unwrap_or_default());
         for assignment in modes.iter().copied().chain(offline.as_deref()).filter(is_known) {

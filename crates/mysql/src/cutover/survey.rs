@@ -28,6 +28,7 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
     let flavor = session.flavor();
     let mut survey = ServerSurvey {
         forgets_settings: !flavor.can_persist(),
+        has_safe_offline_mode: flavor.has_safe_offline_mode(),
         limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
         sees_all: sees_programs && sees_server,
         may_hold: (grants.has_or_super("SYSTEM_VARIABLES_ADMIN") || !flavor.has_variable("super_read_only"))

@@ -137,6 +137,12 @@ impl Flavor {
         self.has_variable("persisted_globals_load")
     }
 
+    /// Whether `offline_mode` can be turned on safely. An earlier server may deadlock permanently if any session runs `SHOW VARIABLES`
+    /// at that moment (MySQL bug 28761869).
+    pub(crate) fn has_safe_offline_mode(self) -> bool {
+        self.server.is_mysql_at_least(80_015)
+    }
+
     /// Returns instructions for an operator to set a global variable so that the value survives a restart.
     pub(crate) fn advice(self, name: &str, value: impl fmt::Display) -> Action {
         match self.hosting.advice(name, &value.to_string()) {

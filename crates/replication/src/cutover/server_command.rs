@@ -276,6 +276,8 @@ pub struct ServerSurvey {
     pub is_replica: bool,
     /// Whether the server lacks `SET PERSIST`, so that a restart resets `read_only`.
     pub forgets_settings: bool,
+    /// Whether `offline_mode` exists, and can be turned on without the risk that the server hangs.
+    pub has_safe_offline_mode: bool,
     /// The server's product name and release series, if cut-overs are only partly supported on it. On such a server, writes can
     /// be blocked only by stopping the applications.
     pub limited_flavor: Option<String>,
