@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use super::standby::{LIMIT, NEW, OLD, Standby};
 use crate::support::random::Random;
 use crate::support::servers::{self, Server};
-use crate::support::wait::until;
+use crate::support::wait::{has_applied, until};
 
 /// Every view and routine with its definition and context.
 const OBJECTS: &str = "SELECT CONCAT_WS(' ', 'view', TABLE_NAME, DEFINER, SECURITY_TYPE, CHECK_OPTION, COLLATION_CONNECTION, VIEW_DEFINITION) \
@@ -129,12 +129,11 @@ fn begin_long_reconciliation(word: &str) -> Standby {
 
 /// Changes the schema's collation on the source, and asserts that the target has it once the functions are complete.
 fn assert_new_collation_arrives(standby: &mut Standby, meanwhile: impl FnOnce(&mut Standby)) {
-    standby.sites.on_source(&[
-        "ALTER DATABASE {} COLLATE utf8mb4_bin",
-        "INSERT INTO {}.audit VALUES ('marker')",
-    ]);
+    standby.sites.on_source(&["ALTER DATABASE {} COLLATE utf8mb4_bin"]);
     meanwhile(standby);
-    standby.await_text(NEW, "SELECT COUNT(*) FROM {}.audit", "1");
+    // A query for a marker row could deadlock with ALTER DATABASE.
+    let executed = standby.sites.runtime.block_on(standby.server(OLD).executed());
+    standby.await_status(NEW, "shop", "it has caught up", |status| has_applied(status, &executed));
     standby.await_objects("shop", "on the target: 200 functions");
     assert_eq!(standby.sites.site_text(NEW, SCHEMA_COLLATION), "utf8mb4_bin");
 }
