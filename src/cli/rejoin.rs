@@ -104,7 +104,7 @@ impl Return<'_> {
         let mut source = self.runtime.block_on(logging_in)?;
         let transactions = self.unused_path("transactions.jsonl");
         let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
-        let (objects, tables, is_offline) = self
+        let ClosedSource { objects, tables, note } = self
             .runtime
             .block_on(close(&mut source, &self.spec.name, &self.plan.id))
             .map_err(CommandError::failed)?;
@@ -113,10 +113,7 @@ impl Return<'_> {
             "Made {} read-only, with all its schemas.",
             format_address(host, *port)
         ));
-        if is_offline {
-            self.log
-                .add("Turned on offline_mode, because an administrator's routine could write despite read_only.");
-        }
+        self.log.extend(note);
         let saved = self.save_transactions(&source, draft, transactions)?;
         self.save_programs(&objects)?;
         self.runtime.block_on(prepare(&source, self.spec, &objects))?;
@@ -257,9 +254,15 @@ fn unsaved_tables(report: &VerifyReport, unread: &[String], saved: &SavedTransac
     unsaved.map(|table| table.target.clone()).collect()
 }
 
-/// Closes the old source to applications, and returns its programs, its tables and whether it is now in `offline_mode`. `id`
-/// is that of the promotion.
-async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<(ObjectSet, Vec<TableName>, bool), Diagnostic> {
+struct ClosedSource {
+    objects: ObjectSet,
+    tables: Vec<TableName>,
+    /// What the operator must know about routines that can write despite `read_only`; `None` if there are none.
+    note: Option<String>,
+}
+
+/// Closes the old source to applications. `id` is that of the promotion.
+async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<ClosedSource, Diagnostic> {
     let (objects, _) = read_objects(source, false).await?;
     let survey = source
         .run(&ServerCommand::Survey(objects.schemas.keys().cloned().collect()))
@@ -281,16 +284,25 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
             "save and drop the trigger on the old source yourself",
         ));
     }
+    let has_unfenced_routines = survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event);
     let terms = CutoverParams {
         id: id.to_owned(),
         events: objects.enabled_events(),
-        // Any account could otherwise write through a routine whose definer is an administrator.
-        uses_offline_mode: survey.has_safe_offline_mode && survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event),
+        uses_offline_mode: has_unfenced_routines && survey.has_safe_offline_mode,
         ..CutoverParams::default()
     };
-    let is_offline = terms.uses_offline_mode;
+    let note = if terms.uses_offline_mode {
+        "Turned on offline_mode, because an administrator's routine could write despite read_only."
+    } else {
+        "Note: an administrator's routine can still write despite read_only, and the failback job may overwrite such a write before \
+         it is saved. Make sure that no application can connect to this server."
+    };
     source.run(&ServerCommand::Rejoin(terms)).await?;
-    Ok((objects, survey.tables, is_offline))
+    Ok(ClosedSource {
+        objects,
+        tables: survey.tables,
+        note: has_unfenced_routines.then(|| note.to_owned()),
+    })
 }
 
 /// Makes the old source a target for the failback job.

@@ -45,6 +45,7 @@ fn rejoin_leaves_mysql_5_7_online() {
     standby.await_status(OLD, "shop", "the old site knows", |status| {
         status["promotion"] == "source_returned"
     });
-    standby.run(OLD, &["rejoin", "shop"]);
+    let text = standby.run(OLD, &["rejoin", "shop"]);
+    assert!(text.contains("can still write despite read_only"), "{text}");
     assert_both_online(&standby);
 }
