@@ -3,16 +3,16 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use peer_cluster::cutover::promotion::completeness;
 use peer_cluster::cutover::{CutoverPhase, promotion_refused};
-use peer_mysql::cutover::takeover::{ServerAccess, install_objects, load_objects, raise_counters};
+use peer_mysql::cutover::takeover::{ServerAccess, install_objects, load_objects, raise_counters, retire_job};
 use peer_replication::check::JobGrants;
 use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallReport, InstallStage, Inventory, ItemFilter, ItemOutcome, ObjectSet, SealKey};
+use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ItemOutcome, ObjectSet, SealKey, format_items};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
-use peer_replication::text::wall_time::rfc3339;
 use peer_schema::printable::one_line;
 
 use crate::cli::administrator::{Administrator, StepLog, job_spec};
@@ -104,7 +104,7 @@ impl Promotion<'_> {
             )
         };
         let (position, state) = self.take_over(&view.target).await.map_err(unfinished)?;
-        self.log.add(completeness(&position, &state, &self.plan));
+        self.log.add(self.completeness(&position, &state));
         if let Err(error) = self.prepare_failback(peer).await {
             let job = &self.spec.name;
             self.log.add(format!(
@@ -136,18 +136,36 @@ impl Promotion<'_> {
         if !accounts.is_empty() {
             let list = accounts.join(", ");
             self.log.add(format!(
-                "These accounts are to be created, with privileges only on the job's schemas: {list}."
+                "These accounts are to be created or completed, with privileges only on the job's schemas: {list}."
             ));
         }
         let summary = report.inventory.summary(ItemOutcome::Pending);
         if !summary.is_empty() {
             self.log.add(format!("To be created: {summary}."));
         }
+        self.log.extend(report.inventory.details(ItemOutcome::Verified));
+        if !report.outdated.is_empty() {
+            self.log.add(format!("To be replaced: {}.", format_items(&report.outdated)));
+        }
+        if !report.obsolete.is_empty() {
+            self.log.add(format!(
+                "Note: the source no longer has {}, which a promotion does not drop.",
+                format_items(&report.obsolete)
+            ));
+        }
         if !state.runs_events && !objects.enabled_events().is_empty() {
             self.log
                 .add("Note: event_scheduler is off on the target, so the events will not run until you turn it on.");
         }
-        Ok(completeness(&position, &state, &self.plan))
+        if !state.logs_rows {
+            self.log
+                .add("Note: the target has no binary log in row format, so the old source could not follow it afterwards.");
+        }
+        Ok(self.completeness(&position, &state))
+    }
+
+    fn completeness(&self, position: &TransactionSet, state: &StandbyState) -> String {
+        completeness(position, state, self.plan.caught_up_ms, &self.plan.omissions)
     }
 
     fn confirm(&self, target: &str, summary: &str) -> Result<(), CommandError> {
@@ -171,24 +189,16 @@ impl Promotion<'_> {
 
     /// Runs the steps that a switch runs after its decision. Returns what the target has of the source.
     async fn take_over(&mut self, address: &str) -> Result<(TransactionSet, StandbyState), Diagnostic> {
-        let retire = ServerCommand::Retire(self.plan.job.clone(), self.plan.instance.clone());
-        self.target.run(&retire).await?;
+        let mut terms = CutoverParams {
+            id: self.plan.id.clone(),
+            ..CutoverParams::default()
+        };
+        let is_open = retire_job(&mut self.target, &self.plan.job, &self.plan.instance, &terms).await?;
         self.log.add(format!("Fenced job {} for good.", self.spec.name));
         let (position, state) = self.read_progress().await?;
         let objects = self.objects(&state).await?;
-        let terms = CutoverParams {
-            id: self.plan.id.clone(),
-            events: objects.enabled_events(),
-            ..CutoverParams::default()
-        };
-        let decision = self.target.run(&ServerCommand::Prepare(terms.clone())).await?.is_committed;
-        if decision == Some(false) {
-            let found = "the table `cutover` in the target's meta schema says that the job was already switched";
-            let fix = Action::manual("if no switch has taken place, delete the job's rows from that table");
-            return Err(promotion_refused(&self.spec.name, found, fix.then(Action::rerun(&[]))));
-        }
-        // Once the target has been opened, its objects and counters belong to the applications.
-        if decision.is_none() {
+        terms.events = objects.enabled_events();
+        if !is_open {
             let began = Instant::now();
             while let Err(fault) = self.activate(&objects).await {
                 if fault.code != ErrorCode::LockConflict {
@@ -209,7 +219,9 @@ impl Promotion<'_> {
         let report = self.install(objects, InstallStage::Takeover).await?;
         self.require_complete(&report)?;
         let raised = raise_counters(&mut self.target, objects.counters.clone()).await?;
-        self.log.extend(report.inventory.details(ItemOutcome::Verified));
+        let mut remarks = report.inventory.details(ItemOutcome::Verified);
+        remarks.retain(|remark| !self.log.steps.contains(remark));
+        self.log.extend(remarks);
         let summary = report.inventory.summary(ItemOutcome::Verified);
         if !summary.is_empty() {
             self.log.add(format!("Verified on the target: {summary}."));
@@ -244,9 +256,7 @@ impl Promotion<'_> {
         objects.confine_to_standby(self.spec);
         objects.unreadable.extend(state.obstacles());
         let filter = ItemFilter::excluding(&self.command.exclude);
-        let items = objects.inventory();
-        let items = items.items().iter().map(|item| (item.name.clone(), None));
-        if let Some(pattern) = filter.unmatched(&Inventory::new(items, &filter)).first() {
+        if let Some(pattern) = filter.unmatched(&objects.inventory()).first() {
             let found = format!("the pattern `{}` matches nothing that the promotion needs", one_line(pattern));
             return Err(promotion_refused(job, found, "correct --exclude"));
         }
@@ -260,22 +270,9 @@ impl Promotion<'_> {
     }
 
     fn require_complete(&self, report: &InstallReport) -> Result<(), Diagnostic> {
-        let failed = report.inventory.with_outcome(ItemOutcome::Failed).next();
-        let Some((first, found)) = failed.zip(report.inventory.failures()) else {
-            return Ok(());
-        };
-        let fix = if report.needs_trusted_creators {
-            Action::sql("SET GLOBAL log_bin_trust_function_creators = ON").on(Side::Target)
-        } else if report.needs_consent {
-            Action::rerun(&["--allow-stronger-definers"])
-                .note("The source's code then runs with the definers' privileges on the target.")
-        } else {
-            let pattern = first.name.pattern();
-            Action::manual("correct the cause").note(format!(
-                "If you cannot, take over without the item, as with --exclude '{pattern}'."
-            ))
-        };
-        Err(promotion_refused(&self.spec.name, found, fix))
+        report
+            .refusal(None)
+            .map_or(Ok(()), |(found, fix)| Err(promotion_refused(&self.spec.name, found, fix)))
     }
 
     /// Lets the job's account on the new primary read it, so that `peer rejoin` needs only the old site.
@@ -293,19 +290,4 @@ impl Promotion<'_> {
         self.log.extend(self.target.allow_secret(peer, uses));
         Ok(())
     }
-}
-
-/// Says up to where the target has the source's transactions.
-fn completeness(position: &TransactionSet, state: &StandbyState, plan: &PromotionPlan) -> String {
-    let last_commit = (state.commit_us > 0).then(|| rfc3339(state.commit_us / 1000));
-    let until = match last_commit.unwrap_or_default().max(plan.complete_at.clone()) {
-        time if time.is_empty() => position.to_string(),
-        time => format!("{time} ({position})"),
-    };
-    let mut text =
-        format!("The target has every transaction that the source committed up to {until}. Later ones may be missing.");
-    if let Some(transaction) = &state.unfinished_change {
-        text += &format!(" The schema change {transaction} may be partly applied.");
-    }
-    text
 }

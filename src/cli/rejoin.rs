@@ -5,14 +5,13 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use peer_cluster::cutover::promotion_refused;
-use peer_mysql::cutover::rejoin::{SavedTransactions, hand_over_programs, save_transactions};
+use peer_cluster::cutover::rejoin_refused;
+use peer_mysql::cutover::rejoin::{SavedTransactions, count_prepared_transactions, hand_over_programs, save_transactions};
 use peer_mysql::cutover::takeover::{ServerAccess, read_objects};
 use peer_replication::check::JobGrants;
 use peer_replication::cutover::failback::failback;
 use peer_replication::cutover::{CutoverParams, ServerCommand};
 use peer_replication::diagnostic::{Action, Diagnostic};
-use peer_replication::ids::JobName;
 use peer_replication::job::database::format_address;
 use peer_replication::job::{JobSpec, StartPoint, Task};
 use peer_replication::objects::{ObjectKind, ObjectSet};
@@ -106,7 +105,7 @@ impl Return<'_> {
         let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
         let ClosedSource { objects, tables, note } = self
             .runtime
-            .block_on(close(&mut source, &self.spec.name, &self.plan.id))
+            .block_on(close(&mut source, &self.plan))
             .map_err(CommandError::failed)?;
         let (host, port) = &self.plan.source;
         self.log.add(format!(
@@ -114,6 +113,7 @@ impl Return<'_> {
             format_address(host, *port)
         ));
         self.log.extend(note);
+        self.require_no_prepared_transaction(&source)?;
         let saved = self.save_transactions(&source, draft, transactions)?;
         self.save_programs(&objects)?;
         self.runtime.block_on(prepare(&source, self.spec, &objects))?;
@@ -135,6 +135,21 @@ impl Return<'_> {
             return Err(self.refusal(&found, Action::rerun(&[])));
         }
         Ok(later.end)
+    }
+
+    /// No comparison sees the rows of a prepared XA transaction, and its commit would change them after everything was saved.
+    fn require_no_prepared_transaction(&self, source: &Administrator<'_>) -> Result<(), CommandError> {
+        let counting = count_prepared_transactions(source.database());
+        match self.runtime.block_on(counting).map_err(CommandError::failed)? {
+            0 => Ok(()),
+            count => {
+                let fix = Action::manual(
+                    "on the old source, end each transaction that XA RECOVER lists, with XA COMMIT or XA ROLLBACK",
+                );
+                let found = format!("it has {}", plural(count, "prepared XA transaction"));
+                Err(self.refusal(&found, fix.then(Action::rerun(&[]))))
+            }
+        }
     }
 
     fn save_transactions(
@@ -225,7 +240,10 @@ impl Return<'_> {
         );
         let fix =
             Action::manual("move these tables to another schema on the old source, with RENAME TABLE").then(Action::rerun(&[]));
-        Err(self.refusal(&found, fix.note("The failback job then copies them again.")))
+        Err(self.refusal(
+            &found,
+            fix.note("Also move the tables whose foreign keys refer to them. The failback job then copies them all again."),
+        ))
     }
 
     /// Returns a path for `JOB-name` that does not exist. A repeated run gets `JOB-2-name`.
@@ -240,7 +258,7 @@ impl Return<'_> {
     }
 
     fn refusal(&self, found: &str, fix: Action) -> CommandError {
-        CommandError::failed(promotion_refused(&self.spec.name, found, fix).with_detail("no row of the old source was changed"))
+        CommandError::failed(rejoin_refused(&self.spec.name, found, fix).with_detail("no row of the old source was changed"))
     }
 }
 
@@ -261,8 +279,17 @@ struct ClosedSource {
     note: Option<String>,
 }
 
-/// Closes the old source to applications. `id` is that of the promotion.
-async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Result<ClosedSource, Diagnostic> {
+/// Closes the old source to applications.
+async fn close(source: &mut Administrator<'_>, plan: &RejoinView) -> Result<ClosedSource, Diagnostic> {
+    let job = &plan.job.name;
+    // A host name or a proxy is often pointed to the new primary after a promotion.
+    let progress = source.run(&ServerCommand::ReadProgress(plan.job.clone())).await?.standby;
+    if progress.is_some_and(|state| state.instance == plan.instance) {
+        let address = format_address(&plan.source.0, plan.source.1);
+        let found = format!("{address} now leads to the new primary");
+        let fix = Action::manual("make that address lead to the old source again, on this machine and on the old site's peers");
+        return Err(rejoin_refused(job, found, fix.then(Action::rerun(&[]))));
+    }
     let (objects, _) = read_objects(source, false).await?;
     let survey = source
         .run(&ServerCommand::Survey(objects.schemas.keys().cloned().collect()))
@@ -270,7 +297,7 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
         .survey;
     if survey.is_replica {
         let found = "the old source is a running replica, and read_only does not stop replicated writes";
-        return Err(promotion_refused(job, found, "run STOP REPLICA on the old source"));
+        return Err(rejoin_refused(job, found, "run STOP REPLICA on the old source"));
     }
     let unreadable = objects
         .unreadable
@@ -278,7 +305,7 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
         .find(|(item, _)| item.kind == ObjectKind::Trigger.into());
     if let Some((trigger, reason)) = unreadable {
         let found = format!("{trigger} cannot be saved: {reason}");
-        return Err(promotion_refused(
+        return Err(rejoin_refused(
             job,
             found,
             "save and drop the trigger on the old source yourself",
@@ -286,7 +313,7 @@ async fn close(source: &mut Administrator<'_>, job: &JobName, id: &str) -> Resul
     }
     let has_unfenced_routines = survey.unfenced.iter().any(|object| object.kind != ObjectKind::Event);
     let terms = CutoverParams {
-        id: id.to_owned(),
+        id: plan.id.clone(),
         events: objects.enabled_events(),
         uses_offline_mode: has_unfenced_routines && survey.has_safe_offline_mode,
         ..CutoverParams::default()

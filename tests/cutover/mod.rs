@@ -7,5 +7,6 @@ mod objects;
 mod offline_mode;
 mod process_list;
 mod promotion;
+mod rejoin;
 mod standby;
 mod switch;

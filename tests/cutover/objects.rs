@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 
-use super::standby::{LIMIT, NEW, OLD, Standby};
+use super::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::random::Random;
 use crate::support::servers::{self, Server};
 use crate::support::wait::{has_applied, until};
@@ -161,6 +161,94 @@ fn switch_check_accepts_objects_that_the_job_is_creating() {
     let standby = begin_long_reconciliation("creating");
     standby.run(OLD, &["switch", "shop", "--prepare=source"]);
     standby.run(NEW, &["switch", "shop", "--prepare=target"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn promotion_uses_the_objects_that_the_job_is_creating() {
+    let standby = begin_long_reconciliation("promoting");
+    standby.sites.set_cut(true);
+    let text = standby.run(NEW, &PROMOTE);
+    assert!(text.contains("Verified on the target: 200 functions"), "{text}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn view_in_use_on_the_target_is_stored_and_replaced_later() {
+    let standby = Standby::new("busy", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&["CREATE VIEW {}.report AS SELECT 1 AS c"]);
+    standby.start_job("", &["--objects"]);
+    standby.await_objects("shop", "on the target: 1 view");
+    let mut reader = sites.runtime.block_on(standby.server(NEW).conn());
+    let reading = reader.query_drop(sites.expand("BEGIN; SELECT c FROM {}.report"));
+    sites.runtime.block_on(reading).unwrap();
+    sites.on_source(&["ALTER VIEW {}.report AS SELECT 2 AS c"]);
+    let status = standby.await_status(NEW, "shop", "the lock is reported", |status| {
+        !status["takeover_obstacle"].is_null()
+    });
+    let objects = status["objects"].as_str().unwrap();
+    assert!(objects.starts_with("stored for a takeover: 1 view"), "{status:#}");
+    let check = standby.run(NEW, &["promote", "shop", "--check"]);
+    assert!(check.contains("To be replaced: view"), "{check}");
+
+    sites.runtime.block_on(reader.disconnect()).unwrap();
+    standby.await_objects("shop", "on the target: 1 view");
+    assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.report"), "2");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p15_forged_record_does_not_make_a_promotion_drop_a_program() {
+    let standby = Standby::new("records", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&["CREATE VIEW {}.everything AS SELECT * FROM {}.orders"]);
+    standby.start_job("", &["--objects"]);
+    standby.await_objects("shop", "on the target: 1 view");
+    sites.set_cut(true);
+    sites.on_site(
+        NEW,
+        &[
+            "CREATE PROCEDURE {}.local() DO 1",
+            "INSERT INTO peer_meta.installed_object VALUES ('shop', 'procedure', '{}', 'local', '', '')",
+        ],
+    );
+    let text = standby.run(NEW, &PROMOTE);
+    sites.on_site(NEW, &["CALL {}.local()"]);
+    assert!(text.contains(&sites.expand("no longer has procedure {}.local")), "{text}");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_objects_that_wait_for_the_backlog_are_reported() {
+    let standby = Standby::new("backlog", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&["CREATE VIEW {}.report AS SELECT 1 AS c"]);
+    standby.start_job("", &["--objects"]);
+    standby.await_objects("shop", "on the target: 1 view");
+    // The job applies later transactions, but its position cannot pass a prepared one.
+    sites.on_source(&["XA START 'x'; INSERT INTO {}.audit VALUES ('x'); XA END 'x'; XA PREPARE 'x'"]);
+    sites.on_source(&["ALTER VIEW {}.report AS SELECT 2 AS c"]);
+    standby.await_status(NEW, "shop", "the objects are stale", |status| {
+        status["takeover_obstacle"].to_string().contains("newer objects")
+    });
+    standby.assert_refused(NEW, &["promote", "shop", "--check"], "newer objects");
+    sites.on_source(&["XA COMMIT 'x'"]);
+    standby.await_status(NEW, "shop", "it is ready", |status| status["takeover_obstacle"].is_null());
+    standby.await_text(NEW, "SELECT c FROM {}.report", "2");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn account_with_another_password_on_the_target_is_named_before_a_takeover() {
+    let standby = Standby::new("rotated", ["8.4", "8.4"]);
+    standby
+        .sites
+        .on_site(NEW, &["CREATE USER app IDENTIFIED BY 'outdated'", "GRANT ALL ON {}.* TO app"]);
+    standby.start_job("accounts = true\n", &["--objects"]);
+    standby.await_objects("shop", "another password hash on the target: account app@%");
+    let text = standby.run(NEW, &["promote", "shop", "--check"]);
+    assert!(text.contains("test the login"), "{text}");
 }
 
 #[test]

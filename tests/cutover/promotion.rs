@@ -10,7 +10,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use super::standby::{LIMIT, NEW, OLD, Standby};
+use super::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::random::Random;
 use crate::support::wait::until;
 use crate::support::{accounts, servers};
@@ -22,7 +22,6 @@ const PROGRAMS: [&str; 5] = [
     "CREATE DEFINER = app EVENT {}.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
     "INSERT INTO {}.orders (item) VALUES ('first')",
 ];
-const PROMOTE: [&str; 3] = ["promote", "shop", "--yes"];
 const EVENT: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_SCHEMA = '{}'";
 
 /// Places orders until it is stopped or refused, and returns those that were acknowledged.
@@ -202,11 +201,7 @@ fn p19_rows_are_saved_if_the_log_is_gone_and_only_the_difference_returns() {
             "CREATE TABLE {}.later (id INT PRIMARY KEY) SELECT 1 AS id",
         ],
     );
-    sites.set_cut(false);
-    standby.await_status(OLD, "shop", "the old site knows", |status| {
-        status["promotion"] == "source_returned"
-    });
-    sites.peers.await_members(2);
+    standby.reconnect();
     let before = link_bytes();
     assert!(standby.run(OLD, &["rejoin", "shop"]).contains("has purged"));
     let return_bytes = link_bytes() - before;
@@ -225,6 +220,7 @@ fn promotion_refuses_changed_objects_and_unknown_definers_before_it_fences_the_j
     sites.on_source(&PROGRAMS);
     standby.start_job("", &[]);
     standby.await_objects("shop", "stored for a takeover: 1 view, 1 procedure, 1 trigger, 1 event");
+    standby.await_objects("shop", "may need --allow-stronger-definers");
     let stored = sites.site_text(
         NEW,
         "SELECT GROUP_CONCAT(FROM_BASE64(content) LIKE '%audited%') FROM peer_meta.stored_object",
@@ -310,4 +306,86 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
     sites.on_source(&["RENAME TABLE {}.late TO {}_old.late"]);
     standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);
     standby.run(OLD, &["switch", "shop-back"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p19_jobs_between_the_same_servers_are_all_stopped_before_one_is_promoted() {
+    let standby = Standby::new("parallel", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&[
+        "CREATE DATABASE {}_crm",
+        "CREATE TABLE {}_crm.notes (id INT PRIMARY KEY)",
+        "GRANT ALL ON {}_crm.* TO app",
+    ]);
+    standby.start_job("accounts = true\n", &[]);
+    standby.start_edited_job("crm", "{}_crm", |text| text + "accounts = true\n", &[]);
+    for job in ["shop", "crm"] {
+        standby.await_objects(job, "1 account");
+    }
+    assert!(standby.run(NEW, &["promote", "shop", "--check"]).contains("afterwards: crm"));
+    sites.set_cut(true);
+    sites.on_source(&["INSERT INTO {}_crm.notes VALUES (1)"]);
+    standby.assert_refused(NEW, &PROMOTE, "peer stop crm --fence");
+    standby.run(NEW, &["stop", "crm", "--fence"]);
+    standby.run(NEW, &PROMOTE);
+    standby.run(NEW, &["promote", "crm", "--yes"]);
+    as_application(&standby, NEW, "INSERT INTO {}.orders (item) VALUES ('new')");
+    as_application(&standby, NEW, "INSERT INTO {}_crm.notes VALUES (2)");
+
+    standby.reconnect();
+    for job in ["shop", "crm"] {
+        standby.run(OLD, &["rejoin", job]);
+    }
+    standby.await_text(OLD, "SELECT GROUP_CONCAT(id) FROM {}_crm.notes", "2");
+    standby.await_text(OLD, "SELECT GROUP_CONCAT(item) FROM {}.orders", "new");
+    assert!(standby.saved("crm-transactions.jsonl").contains(r#""after":{"id":1}"#));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_promotion_names_the_transactions_that_were_skipped() {
+    let standby = Standby::new("skipped", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    standby.start_job("", &[]);
+    standby.await_objects("shop", "as of");
+    sites.on_site(NEW, &["INSERT INTO {}.audit VALUES ('both')"]);
+    sites.on_source(&["INSERT INTO {}.audit VALUES ('both'), ('skipped')"]);
+    let executed = sites.runtime.block_on(standby.server(OLD).executed()).to_string();
+    let gtid = executed.replace(":1-", ":");
+    standby.await_status(NEW, "shop", "it has stopped", |status| !status["failure"].is_null());
+    standby.run(NEW, &["skip", "shop", &gtid, "--reason", "test"]);
+    let text = standby.run(NEW, &["promote", "shop", "--check"]);
+    assert!(
+        text.contains(&format!("except for what `peer skip` has left out ({gtid})")),
+        "{text}"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn promotion_abandons_a_switch_that_the_lost_site_has_begun() {
+    let standby = Standby::new("abandoned", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    standby.start_job("", &[]);
+    standby.run(OLD, &["switch", "shop", "--prepare=source"]);
+    standby.run(NEW, &["switch", "shop", "--prepare=target"]);
+    standby.await_objects("shop", "as of");
+    let hook = "until [ -e promoted ]; do sleep 0.1; done";
+    let mut switch = standby
+        .command(OLD, &["switch", "shop", "--exec-before", hook])
+        .spawn()
+        .unwrap();
+    standby.await_status(NEW, "shop", "the switch waits", |status| status["switch"] == "ready");
+    sites.set_cut(true);
+    standby.run(NEW, &PROMOTE);
+    sites.on_site(NEW, &["INSERT INTO {}.orders (item) VALUES ('new')"]);
+    standby.reconnect();
+    std::fs::write(standby.home.path().join("promoted"), "").unwrap();
+    assert!(!switch.wait().unwrap().success());
+    standby.run(OLD, &["rejoin", "shop"]);
+    standby.await_text(OLD, "SELECT GROUP_CONCAT(item) FROM {}.orders", "new");
+    standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);
+    standby.run(OLD, &["switch", "shop-back"]);
+    standby.await_status(OLD, "shop", "it has no switch", |status| status["switch"].is_null());
 }

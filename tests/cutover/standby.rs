@@ -15,6 +15,7 @@ use crate::support::wait::until;
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
 pub(super) const OLD: usize = 0;
 pub(super) const NEW: usize = 1;
+pub(super) const PROMOTE: [&str; 3] = ["promote", "shop", "--yes"];
 
 pub(super) struct Standby {
     pub sites: TestCluster,
@@ -42,19 +43,34 @@ impl Standby {
 
     /// `sink_keys` is added to `[sink]`, and `grant_flags` to `peer grants --apply`.
     pub fn start_job(&self, sink_keys: &str, grant_flags: &[&str]) {
+        self.start_edited_job("shop", "{}", |text| text + sink_keys, grant_flags);
+    }
+
+    /// `edit` changes the file that `peer init` has written.
+    pub fn start_edited_job(&self, name: &str, schema: &str, edit: impl FnOnce(String) -> String, grant_flags: &[&str]) {
         let url = |site: usize| {
             self.sites
-                .expand(&format!("mysql://127.0.0.1:{}/{{}}", self.server(site).port))
+                .expand(&format!("mysql://127.0.0.1:{}/{schema}", self.server(site).port))
         };
-        self.run(OLD, &["init", &url(OLD), &url(NEW), "--name", "shop"]);
-        let file = self.home.path().join("shop.toml");
-        std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + sink_keys).unwrap();
-        self.run(OLD, &[&["grants", "shop.toml", "--apply=source"], grant_flags].concat());
-        self.run(NEW, &[&["grants", "shop.toml", "--apply=target"], grant_flags].concat());
+        self.run(OLD, &["init", &url(OLD), &url(NEW), "--name", name]);
+        let file = &format!("{name}.toml");
+        let path = self.home.path().join(file);
+        std::fs::write(&path, edit(std::fs::read_to_string(&path).unwrap())).unwrap();
+        self.run(OLD, &[&["grants", file, "--apply=source"], grant_flags].concat());
+        self.run(NEW, &[&["grants", file, "--apply=target"], grant_flags].concat());
         until("both peers know of both secrets", LIMIT, || {
-            self.try_run(OLD, &["check", "shop.toml"]).ok()
+            self.try_run(OLD, &["check", file]).ok()
         });
-        self.run(OLD, &["submit", "shop.toml", "--wait"]);
+        self.run(OLD, &["submit", file, "--wait"]);
+    }
+
+    /// Repairs the link after a promotion, and waits until a peer has reached the old source.
+    pub fn reconnect(&self) {
+        self.sites.set_cut(false);
+        self.await_status(OLD, "shop", "the old site knows", |status| {
+            status["promotion"] == "source_returned"
+        });
+        self.sites.peers.await_members(2);
     }
 
     pub fn server(&self, site: usize) -> Server {

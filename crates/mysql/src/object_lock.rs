@@ -32,7 +32,11 @@ impl ObjectLock {
         if session.get_lock(&name[..60], LOCK_WAIT).await? {
             return Ok(());
         }
-        let reason = "another session is still changing the job's schemas, views or stored programs";
-        Err(Error::lost(session.address(), reason))
+        Err(Error::waiting(
+            session.address(),
+            "another session that is changing the job's schemas, views or stored programs",
+            "that session to finish",
+            "wait, and repeat the command if you ran one; a job continues by itself",
+        ))
     }
 }

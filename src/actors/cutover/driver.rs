@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use peer_cluster::cutover::{Cutover, CutoverAbort, CutoverApproval, CutoverPhase, CutoverStep, StepOutcome, switch_refused};
 use peer_cluster::job_table::{HoldKind, JobRecord, Register};
-use peer_mysql::cutover::takeover::{install_objects, load_objects, store_objects};
+use peer_mysql::cutover::takeover::{install_objects, load_objects, retire_job, store_objects};
 use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::document::to_document;
 use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
-use peer_replication::objects::{InstallReport, InstallStage, ItemOutcome};
+use peer_replication::objects::{InstallReport, InstallStage, ItemOutcome, format_items};
 use peer_replication::stream::{PositionForm, TransactionSet};
-use peer_schema::printable::abbreviated_list;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -167,6 +166,11 @@ impl Driver<'_> {
     /// Creates everything but the triggers, and stores the objects on the target, so that the rest needs the source no more.
     async fn migrate_objects(&mut self) -> Result<(), Diagnostic> {
         let (objects, report) = self.servers.migrate(&self.state, InstallStage::Preparation).await?;
+        if !report.obsolete.is_empty() {
+            let dropped = format_items(&report.obsolete);
+            self.note(format!("Dropped on the target, as on the source: {dropped}."))
+                .await;
+        }
         self.note_created(&report).await;
         require_verified(&self.spec.name, &report)?;
         self.state.target_digest = self.servers.target.ask(&self.state.digest_command()).await?.programs_digest;
@@ -185,9 +189,8 @@ impl Driver<'_> {
     }
 
     async fn note_created(&mut self, report: &InstallReport) {
-        let created: Vec<String> = report.created.iter().map(ToString::to_string).collect();
-        if !created.is_empty() {
-            self.note(format!("Created on the target: {}.", abbreviated_list(&created)))
+        if !report.created.is_empty() {
+            self.note(format!("Created on the target: {}.", format_items(&report.created)))
                 .await;
         }
     }
@@ -452,25 +455,11 @@ impl Driver<'_> {
             )
             .await?;
         }
-        self.servers
-            .target
-            .ask(&ServerCommand::Retire(self.job_id(), self.state.instance.clone()))
-            .await?;
-        let Some(key) = self.state.objects_key.clone() else {
+        let id = self.job_id();
+        let is_open = retire_job(&mut self.servers.target, &id, &self.state.instance, &self.state.terms()).await?;
+        let Some(key) = self.state.objects_key.clone().filter(|_| !is_open) else {
             return Ok(());
         };
-        // Once the target has been opened, its objects belong to the applications.
-        if self
-            .servers
-            .target
-            .ask(&ServerCommand::Prepare(self.state.terms()))
-            .await?
-            .is_committed
-            .is_some()
-        {
-            return Ok(());
-        }
-        let id = self.job_id();
         let allows_stronger = self.state.options.allow_stronger_definers;
         let target = &mut self.servers.target;
         let failures = match load_objects(target, &id, &key).await {

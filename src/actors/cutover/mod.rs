@@ -6,6 +6,7 @@
 
 mod driver;
 mod old_source;
+pub(crate) mod other_jobs;
 mod preparation;
 pub(crate) mod readiness;
 pub(crate) mod standby;

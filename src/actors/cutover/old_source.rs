@@ -35,19 +35,29 @@ fn is_lost(record: &JobRecord, cutover: &Cutover) -> bool {
     cutover.is_promotion && OldSource::of(record).is_none_or(|old| old.rejoined_at.is_none())
 }
 
-/// Makes the old source of a promotion read-only whenever it is writable, if this peer may, and publishes its state.
+/// Makes the old source of a promotion read-only whenever it is writable, if this peer may, and publishes its state. If the source has
+/// several servers, their primary may have changed since the job last read from it.
 async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) {
     let job = &record.name;
-    let ask = async |order| remote_server::answer(peer, job, Task::Source, Some(&cutover.source), &order).await;
+    let ask = async |server: Option<(String, u16)>, order| {
+        remote_server::answer(peer, job, Task::Source, server.as_ref(), &order).await
+    };
     while let Some(current) = peer.record(job).filter(|current| is_lost(current, cutover)) {
-        if let Ok(mut reply) = ask(ServerCommand::Inspect).await {
+        if let Ok(mut reply) = ask(None, ServerCommand::Inspect).await {
+            let known = OldSource::of(&current);
+            let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
+            // Once the primary is read-only, it cannot be told from its replicas.
+            if let Some(mut promotion) = moved.filter(|_| reply.is_writable || known.is_none()) {
+                promotion.source = reply.address.clone();
+                promotion.revision = promotion.revision.saturating_add(1);
+                drop(peer.jobs().publish(job, promotion.publication(record.incarnation)).await);
+            }
             if reply.is_writable {
-                match ask(ServerCommand::Demote(cutover.terms())).await {
+                match ask(Some(reply.address.clone()), ServerCommand::Demote(cutover.terms())).await {
                     Ok(demoted) => reply = demoted,
                     Err(error) => debug!(%job, %error, "cannot make the old source read-only"),
                 }
             }
-            let known = OldSource::of(&current);
             if known.as_ref().is_none_or(|old| old.is_writable != reply.is_writable) {
                 error!(%job, is_writable = reply.is_writable, "the old source of a promoted job is back, and has not rejoined");
                 let returned = OldSource {

@@ -7,7 +7,7 @@ use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ItemOutcome, ObjectSet};
+use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ObjectSet};
 use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
 
 use crate::actors::handle::PeerHandle;
@@ -97,25 +97,11 @@ impl<'a> ServerPair<'a> {
 
 /// Refuses the switch if an item has failed, and names all such items.
 pub(super) fn require_verified(job: &JobName, report: &InstallReport) -> Result<(), Diagnostic> {
-    let failed = report.inventory.with_outcome(ItemOutcome::Failed).next();
-    let Some((first, found)) = failed.zip(report.inventory.failures()) else {
-        return Ok(());
-    };
-    let fix = if report.lacks_privileges || report.needs_trusted_creators {
-        Action::job_command("switch", &["--prepare", "--objects"])
-    } else if report.needs_consent {
-        Action::rerun(&["--allow-stronger-definers"])
-            .note("The source's code then runs with the definers' privileges on the target.")
-    } else {
-        let pattern = first.name.pattern();
-        Action::manual("correct the causes").note(format!("If you cannot, accept a difference, as with --exclude '{pattern}'."))
-    };
-    Err(switch_refused(
-        job,
-        found,
-        "objects and accounts that are the same on both sides",
-        fix,
-    ))
+    let preparation = Action::job_command("switch", &["--prepare", "--objects"]);
+    report.refusal(Some(preparation)).map_or(Ok(()), |(found, fix)| {
+        let expected = "objects and accounts that are the same on both sides";
+        Err(switch_refused(job, found, expected, fix))
+    })
 }
 
 /// Runs `peer verify`, continuing even if the sink moves to another peer. Returns the report if its verdict is "equal".

@@ -8,10 +8,9 @@ use peer_replication::cutover::failback::{failback, failback_name, is_reversible
 use peer_replication::cutover::{ServerCommand, ServerReply, ServerSurvey};
 use peer_replication::diagnostic::{Action, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
-use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
 use peer_replication::objects::{
-    InstallStage, Inventory, ItemFilter, ItemKind, ItemOutcome, ObjectKind, ObjectSelector, ServerObject,
+    InstallStage, Inventory, ItemFilter, ItemKind, ObjectKind, ObjectSelector, ServerObject, format_items,
 };
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
@@ -19,6 +18,7 @@ use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 
+use crate::actors::cutover::other_jobs::{OtherJob, is_at, other_jobs};
 use crate::actors::cutover::preparation::{ServerPair, require_verified};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
@@ -105,10 +105,6 @@ pub(super) fn format_objects<'a>(objects: impl IntoIterator<Item = &'a ServerObj
 /// Returns how the job would replicate a new table of this schema; `None` unless it selects the whole schema.
 fn any_table(spec: &JobSpec, schema: &str) -> Option<SelectedTable> {
     choose_one(&spec.tables, &spec.selection, &TableName::new(schema, "any table"))
-}
-
-fn is_at(database: &DatabaseSpec, (host, port): &(String, u16)) -> bool {
-    database.host.eq_ignore_ascii_case(host) && database.port == *port
 }
 
 struct Readiness<'a> {
@@ -431,9 +427,9 @@ impl Readiness<'_> {
             databases
                 .any(|database| is_at(database, &target.address) && !target.survey.unrestricted_users.contains(&database.user))
         };
-        let others = self.other_jobs().into_iter();
-        let restricted = others.filter(|(_, other, _)| target.survey.sees_all && is_restricted(other));
-        restricted.map(|(name, ..)| name).collect()
+        let others = other_jobs(self.peer, &self.spec.name).into_iter();
+        let restricted = others.filter(|other| target.survey.sees_all && is_restricted(&other.spec));
+        restricted.map(|other| other.name).collect()
     }
 
     /// Refuses a writable target. It does not advise `read_only` while that would stop another job.
@@ -559,30 +555,17 @@ impl Readiness<'_> {
         self.faults.0.extend(require_verified(&self.spec.name, &report).err());
     }
 
-    /// Returns the other jobs that run or may run again, each with the name that the caller may see and whether it is being switched.
-    fn other_jobs(&self) -> Vec<(String, JobSpec, bool)> {
-        let table = self.peer.jobs().view();
-        let records = table
-            .records()
-            .filter(|record| record.name != self.spec.name && !Cutover::is_retired(record));
-        let others = records.filter_map(|record| {
-            let other = self.peer.jobs().primaries().resolve_job(record.job_spec()?);
-            let name = if self.peer.caller().covers(&record.name) {
-                record.name.0.as_str()
-            } else {
-                "of another user"
-            };
-            let is_switching = Cutover::current(record).is_some_and(|cutover| cutover.phase.is_running());
-            (other.source.start != StartPoint::SnapshotOnly).then(|| (name.to_owned(), other, is_switching))
-        });
-        others.collect()
-    }
-
     /// Rejects the switch if it conflicts with another job that reads or writes the source. Returns the names of all jobs that do
     /// so, with a placeholder for each job that the caller may not see.
     fn check_other_jobs(&mut self, source: &ServerReply, target: &ServerReply) -> Vec<String> {
         let mut names = Vec::new();
-        for (name, other, is_switching) in self.other_jobs() {
+        for job in other_jobs(self.peer, &self.spec.name) {
+            let OtherJob {
+                name,
+                spec: other,
+                is_switching,
+                ..
+            } = job;
             let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));
             let writes = |server: &ServerReply| is_at(other.database(Task::Sink), &server.address);
             if !(reads_source || writes(source)) {
@@ -611,18 +594,19 @@ impl Readiness<'_> {
     /// Rejects a pattern of `--exclude` that matches nothing, and the exclusion of a trigger that would be lost.
     fn check_exclusions(&mut self, all: &Inventory) {
         let filter = ItemFilter::excluding(&self.cutover.options.exclude);
-        let inventory = Inventory::new(all.items().iter().map(|item| (item.name.clone(), None)), &filter);
-        for pattern in filter.unmatched(&inventory) {
+        for pattern in filter.unmatched(all) {
             let found = format!(
                 "the pattern `{}` matches nothing that the switch would copy",
                 one_line(pattern)
             );
             self.refuse(&found, "KIND:SCHEMA.NAME or account:USER@HOST", "correct --exclude");
         }
-        let excluded: Vec<_> = inventory.with_outcome(ItemOutcome::Excluded).map(|item| &item.name).collect();
+        let names = all.items().iter().map(|item| &item.name);
+        let excluded: Vec<_> = names.filter(|name| !filter.selects(name, None)).collect();
         if !excluded.is_empty() {
-            let names: Vec<String> = excluded.iter().map(ToString::to_string).collect();
-            self.cutover.steps.push(format!("Excluded: {}.", abbreviated_list(&names)));
+            self.cutover
+                .steps
+                .push(format!("Excluded: {}.", format_items(excluded.iter().copied())));
         }
         let trigger = excluded.iter().find(|name| name.kind == ItemKind::Trigger);
         if let Some(trigger) = trigger.filter(|_| !self.cutover.options.no_failback) {

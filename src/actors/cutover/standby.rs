@@ -2,19 +2,21 @@
 //! (docs/algorithms/objects.md#jobs).
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use peer_cluster::cutover::{Cutover, StandbyReport};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_flow::timer::ticker;
 use peer_mysql::cutover::takeover::{install_objects, load_objects, read_objects, store_objects};
+use peer_replication::cutover::ServerReply;
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallStage, ItemOutcome, ObjectSet, SealKey};
+use peer_replication::objects::{InstallReport, InstallStage, ItemOutcome, ObjectSet, SealKey, format_items};
 use peer_replication::stream::TransactionSet;
 use peer_schema::printable::shortened;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
@@ -31,6 +33,8 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(200);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Delay before a reconciliation is repeated that has left an obstacle.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// How long changed objects may wait for the job's backlog before the stored ones are reported as stale.
+const BACKLOG_PATIENCE: Duration = Duration::from_secs(30);
 /// Keeps the job's record small.
 const OBSTACLE_CHARS_MAX: usize = 600;
 
@@ -84,7 +88,7 @@ async fn keep(peer: PeerHandle, job: JobId, spec: JobSpec) {
         peer: &peer,
         job: &job,
         spec: &spec,
-        stored: None,
+        has_failed: false,
     };
     let mut handled = None;
     let mut due = Instant::now();
@@ -106,8 +110,8 @@ struct ObjectKeeper<'a> {
     peer: &'a PeerHandle,
     job: &'a JobId,
     spec: &'a JobSpec,
-    /// The objects that this task has stored last, with their key.
-    stored: Option<(ObjectSet, SealKey)>,
+    /// Whether the last reconciliation ended with an error.
+    has_failed: bool,
 }
 
 impl ObjectKeeper<'_> {
@@ -118,67 +122,149 @@ impl ObjectKeeper<'_> {
         Some(report.source?.statement_read_us)
     }
 
-    /// Publishes a new report, and returns whether the target could take over.
+    /// Returns whether the target could take over.
     async fn reconcile(&mut self) -> bool {
+        let stored = self.store().await;
+        let is_stale = stored.is_err();
+        let outcome = match stored {
+            Ok(objects) => self.install(&objects).await,
+            Err(fault) => Err(fault),
+        };
+        let is_repeated = std::mem::replace(&mut self.has_failed, outcome.is_err());
+        let fault = match outcome {
+            Ok(is_ready) => return is_ready,
+            Err(fault) => fault,
+        };
+        warn!(job = %self.job, error = %fault, "cannot reconcile the views, stored programs and accounts");
+        // A single failure is usually a brief lock wait, and the job's own status reports a server that is down.
+        if is_repeated && !is_transient(&fault) {
+            self.publish(|report| {
+                report.obstacle = Some(format!("{} {}", fault.code, fault.one_line()));
+                report.is_stale = is_stale;
+            })
+            .await;
+        }
+        false
+    }
+
+    /// Reads the source's objects and stores them on the target. A takeover can use them from then on.
+    async fn store(&self) -> Result<ObjectSet, Diagnostic> {
+        let read_at = self.peer.now_rfc3339();
+        let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
+        let (mut objects, reply) = read_objects(&mut source, self.spec.keeps_accounts()).await?;
+        objects.confine_to_standby(self.spec);
+        let mut target = RemoteServer::new(self.peer, self.spec, Task::Sink);
+        let record = self.peer.record(&self.job.name);
+        let stored = match record.as_deref().and_then(StandbyReport::of).and_then(|report| report.key) {
+            Some(key) => load_objects(&mut target, self.job, &key).await.ok().zip(Some(key)),
+            None => None,
+        };
+        let has_same_definitions = stored
+            .as_ref()
+            .is_some_and(|(stored, _)| stored.has_same_definitions(&objects));
+        if timeout(BACKLOG_PATIENCE, self.await_position(&reply)).await.is_err() {
+            // The target may apply a deployment's changes to the tables long before it reaches this position.
+            if !has_same_definitions {
+                self.publish(|report| {
+                    report.obstacle =
+                        Some("the source has newer objects, which are stored once the job has caught up".to_owned());
+                    report.is_stale = true;
+                })
+                .await;
+            }
+            self.await_position(&reply).await;
+        }
+        let key = match stored.filter(|(stored, _)| *stored == objects) {
+            Some((_, key)) => key,
+            None => {
+                let kept = self.peer.record(&self.job.name).map(|record| keys_in_use(&record));
+                store_objects(
+                    &mut target,
+                    self.job,
+                    &objects,
+                    &self.peer.new_id(),
+                    &kept.unwrap_or_default(),
+                )
+                .await?
+            }
+        };
+        self.publish(|report| {
+            report.key = Some(key);
+            report.read_at = read_at;
+            if std::mem::take(&mut report.is_stale) {
+                report.obstacle = None;
+            }
+            if !has_same_definitions {
+                report.count(&objects.inventory());
+            }
+        })
+        .await;
+        Ok(objects)
+    }
+
+    /// Waits until the target has the source's position, so that no object gets ahead of the tables that it uses.
+    async fn await_position(&self, source: &ServerReply) {
+        loop {
+            let sink = streaming_status(self.peer, &self.job.name).await;
+            let applied = sink.and_then(|sink| TransactionSet::parse(&sink.applied).ok());
+            if applied.is_some_and(|applied| source.position_like(&applied).is_subset_of(&applied)) {
+                return;
+            }
+            sleep(CATCH_UP_INTERVAL).await;
+        }
+    }
+
+    /// Creates what the job's account may create. Returns whether the target could take over.
+    async fn install(&self, objects: &ObjectSet) -> Result<bool, Diagnostic> {
+        // A switch installs the objects itself, and may have read them later.
+        let is_switching = |record: Arc<JobRecord>| Cutover::current(&record).is_some_and(|cutover| cutover.phase.is_running());
+        if self.peer.record(&self.job.name).is_some_and(is_switching) {
+            return Ok(false);
+        }
+        let mut target = RemoteServer::new(self.peer, self.spec, Task::Sink);
+        let installed = install_objects(&mut target, self.job, objects, InstallStage::Standby, false).await?;
+        for item in &installed.created {
+            info!(job = %self.job, object = %item, "created an object on the target");
+        }
+        for item in &installed.obsolete {
+            info!(job = %self.job, object = %item, "found an object on the target that the source no longer has");
+        }
+        let is_published = self
+            .publish(|report| {
+                report.count(&installed.inventory);
+                report.obstacle = installed.inventory.failures();
+                report.caveats = caveats(objects, &installed);
+            })
+            .await;
+        Ok(is_published && !installed.inventory.has_failed())
+    }
+
+    /// Changes the job's report, and returns whether the job table has the result.
+    async fn publish(&self, change: impl FnOnce(&mut StandbyReport)) -> bool {
         let Some(record) = self.peer.record(&self.job.name) else {
             return false;
         };
         let before = StandbyReport::of(&record).unwrap_or_default();
         let mut report = before.clone();
-        let outcome = self.update(&record, &mut report).await;
-        if let Err(fault) = &outcome {
-            warn!(job = %self.job, error = %fault, "cannot reconcile the views, stored programs and accounts");
-            // The job's own status reports a server that is down.
-            if !is_transient(fault) {
-                report.obstacle = Some(format!("{} {}", fault.code, fault.one_line()));
-                report.is_stale = true;
-            }
-        }
+        change(&mut report);
         report.obstacle = report.obstacle.map(|text| shortened(&text, OBSTACLE_CHARS_MAX));
-        let is_ready = outcome.is_ok() && report.obstacle.is_none();
         if report == before {
-            return is_ready;
+            return true;
         }
         report.revision = before.revision.saturating_add(1);
-        let published = self
-            .peer
-            .jobs()
-            .publish(&self.job.name, report.write(self.job.incarnation))
-            .await;
-        is_ready && published.is_ok()
+        let write = report.write(self.job.incarnation);
+        self.peer.jobs().publish(&self.job.name, write).await.is_ok()
     }
+}
 
-    async fn update(&mut self, record: &JobRecord, report: &mut StandbyReport) -> Result<(), Diagnostic> {
-        let read_at = self.peer.now_rfc3339();
-        let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
-        let (mut objects, reply) = read_objects(&mut source, self.spec.keeps_accounts()).await?;
-        objects.confine_to_standby(self.spec);
-        // The objects must not get ahead of the tables that they use.
-        loop {
-            let sink = streaming_status(self.peer, &self.job.name).await;
-            let applied = sink.and_then(|sink| TransactionSet::parse(&sink.applied).ok());
-            if applied.is_some_and(|applied| reply.position_like(&applied).is_subset_of(&applied)) {
-                break;
-            }
-            sleep(CATCH_UP_INTERVAL).await;
-        }
-        let mut target = RemoteServer::new(self.peer, self.spec, Task::Sink);
-        let key = match self.stored.take().filter(|(stored, _)| *stored == objects) {
-            Some((_, key)) if require_stored(&mut target, self.job, &key).await.is_ok() => key,
-            _ => store_objects(&mut target, self.job, &objects, &self.peer.new_id(), &keys_in_use(record)).await?,
-        };
-        report.key = Some(key.clone());
-        report.read_at = read_at;
-        let (objects, _) = self.stored.insert((objects, key));
-        let installed = install_objects(&mut target, self.job, objects, InstallStage::Standby, false).await?;
-        for item in &installed.created {
-            info!(job = %self.job, object = %item, "created an object on the target");
-        }
-        report.current = installed.inventory.summary(ItemOutcome::Verified);
-        report.stored = installed.inventory.summary(ItemOutcome::Pending);
-        report.excluded = installed.inventory.summary(ItemOutcome::Excluded);
-        report.obstacle = installed.inventory.failures();
-        report.is_stale = false;
-        Ok(())
+fn caveats(objects: &ObjectSet, installed: &InstallReport) -> Vec<String> {
+    let mut caveats = Vec::new();
+    if objects.has_unknown_definer() && installed.inventory.with_outcome(ItemOutcome::Pending).next().is_some() {
+        caveats.push("definers not compared, so a takeover may need --allow-stronger-definers".to_owned());
     }
+    if !installed.other_passwords.is_empty() {
+        let accounts = format_items(&installed.other_passwords);
+        caveats.push(format!("another password hash on the target: {accounts}"));
+    }
+    caveats
 }

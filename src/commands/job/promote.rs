@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use peer_cluster::access::Role;
+use peer_cluster::cutover::promotion::{object_notes, omissions};
 use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused};
 use peer_cluster::job_table::JobRecord;
 use peer_replication::cutover::failback::is_reversible;
@@ -17,9 +18,12 @@ use peer_replication::job::database::format_address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::SealKey;
 use peer_replication::stream::TransactionSet;
+use peer_replication::text::wall_time::parse_rfc3339;
+use peer_schema::printable::abbreviated_list;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::actors::cutover::other_jobs::parallel_jobs;
 use crate::actors::cutover::standby::require_stored;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
@@ -117,8 +121,10 @@ pub struct PromotionPlan {
     pub id: String,
     pub target: (String, u16),
     pub objects_key: Option<SealKey>,
-    /// A time, in RFC 3339, before which the target is known to have every transaction; empty if the job keeps no objects.
-    pub complete_at: String,
+    /// See `promotion::completeness`; `None` if the job has stored no objects.
+    pub caught_up_ms: Option<u64>,
+    /// See `promotion::omissions`.
+    pub omissions: Vec<String>,
     /// What an operator must know about the source before the promotion; empty if it was not probed.
     pub warning: String,
 }
@@ -153,7 +159,10 @@ impl PeerCommand for Promote {
             (None, _) if !self.check => return Err(needs_login()),
             (None, _) => return Ok(check(peer, &record, &spec, &promotion, begun.is_some()).await),
             (Some(PromotionStep::Plan), None) if self.check => require_current(&record, &spec).map_err(CommandError::failed)?,
-            (Some(PromotionStep::Plan), None) => warning = probe_source(peer, &spec, &record).await?,
+            (Some(PromotionStep::Plan), None) => {
+                warning = probe_source(peer, &spec, &record).await?;
+                require_no_parallel_job(peer, &spec).map_err(CommandError::exists)?;
+            }
             (Some(PromotionStep::Plan), _) => {}
             (Some(PromotionStep::Begin { objects_version }), _) => {
                 if begun.is_none() {
@@ -162,6 +171,10 @@ impl PeerCommand for Promote {
                         return Err(CommandError::exists(promotion_refused(&self.job, found, Action::rerun(&[]))));
                     }
                     publish(peer, &record, &promotion).await?;
+                }
+                // The peer that drives such a switch may return with the old site.
+                for switch in promotion.superseded_switches(&record) {
+                    publish(peer, &record, &switch.abandoned()).await?;
                 }
                 if !record.has_cutover_hold() {
                     let reason = format!("promoted {}", address(&promotion.target));
@@ -182,14 +195,15 @@ impl PeerCommand for Promote {
         }
         let has_begun = begun.is_some() || matches!(self.step, Some(PromotionStep::Begin { .. }));
         let mut view = PromoteView::new(&record, &promotion, has_begun);
-        view.steps = notes(&record, &spec);
+        view.steps = notes(peer, &record, &spec);
         view.plan = Some(PromotionPlan {
             job: record.job_id(),
             instance: record.instance().clone(),
             id: if has_begun { promotion.id } else { String::new() },
             target: promotion.target,
             objects_key: promotion.objects_key,
-            complete_at: StandbyReport::stored_at(&record).unwrap_or_default(),
+            caught_up_ms: StandbyReport::with_objects(&record).and_then(|report| parse_rfc3339(&report.read_at)),
+            omissions: omissions(&record, &spec),
             warning,
         });
         Ok(view)
@@ -251,8 +265,8 @@ fn new_promotion(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec) -> Cutov
     promotion
 }
 
-async fn publish(peer: &PeerHandle, record: &JobRecord, promotion: &Cutover) -> Result<(), CommandError> {
-    let write = JobTableChange::Register(promotion.publication(record.incarnation));
+async fn publish(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> Result<(), CommandError> {
+    let write = JobTableChange::Register(cutover.publication(record.incarnation));
     change_job(peer, &record.name, write, "promote", None).await.map(drop)
 }
 
@@ -304,21 +318,32 @@ fn require_current(record: &JobRecord, spec: &JobSpec) -> Result<(), Diagnostic>
     })
 }
 
-/// Returns what a takeover would lack although nothing is wrong.
-fn notes(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
-    let read_at = StandbyReport::stored_at(record).filter(|_| spec.keeps_objects());
-    let objects = match read_at {
-        Some(time) => format!("The stored objects were read from the source at {time:.19}Z."),
-        None if spec.keeps_objects() => String::new(),
-        None => "Note: the job keeps no views, routines, triggers or events, because it lacks `objects = true`.".to_owned(),
+/// Refuses to open a server to which another job would apply the old source's writes as soon as the link is repaired.
+fn require_no_parallel_job(peer: &PeerHandle, spec: &JobSpec) -> Result<(), Diagnostic> {
+    let others = parallel_jobs(peer, spec);
+    let stops = others.iter().map(|name| Action::shell(format!("peer stop {name} --fence")));
+    let Some(stops) = stops.reduce(Action::then) else {
+        return Ok(());
     };
-    let accounts =
-        (!spec.keeps_accounts()).then(|| "Note: the job keeps no accounts, because it lacks `accounts = true`.".to_owned());
-    accounts
-        .into_iter()
-        .chain([objects])
-        .filter(|note| !note.is_empty())
-        .collect()
+    let found = format!(
+        "these jobs would keep applying the old source's writes to the new primary: {}",
+        abbreviated_list(&others)
+    );
+    let fix = stops.then(Action::rerun(&[])).note("Then promote each of those jobs too.");
+    Err(promotion_refused(&spec.name, found, fix))
+}
+
+/// Returns what an operator must know although nothing is wrong.
+fn notes(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec) -> Vec<String> {
+    let mut notes = object_notes(record, spec);
+    let others = parallel_jobs(peer, spec);
+    if !others.is_empty() {
+        notes.push(format!(
+            "Note: before a promotion, stop the other jobs between the two servers, and promote them afterwards: {}.",
+            abbreviated_list(&others)
+        ));
+    }
+    notes
 }
 
 /// Checks as much as the job's own account can.
@@ -350,11 +375,12 @@ async fn check(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec, promotion:
         })
     };
     view.faults.extend(checked.await.err());
-    view.steps = notes(record, spec);
-    view.steps
-        .push("Not checked: what needs an administrator's login. The command line checks that too.".to_owned());
+    view.steps = notes(peer, record, spec);
     if view.faults.is_empty() {
-        view.steps.push(format!("Checked: {} could take over.", view.target));
+        view.steps.push(format!(
+            "The job's account finds no obstacle on {}. Only the command line also checks what needs an administrator's login.",
+            view.target
+        ));
     }
     view
 }

@@ -7,19 +7,21 @@ use std::path::PathBuf;
 
 use clap::Args;
 use peer_cluster::access::Role;
-use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource, promotion_refused};
+use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource, rejoin_refused};
 use peer_cluster::job_table::{JobRecord, Register};
+use peer_replication::cutover::ServerCommand;
 use peer_replication::cutover::failback::failback_name;
 use peer_replication::diagnostic::Action;
-use peer_replication::ids::JobName;
-use peer_replication::job::StartPoint;
+use peer_replication::ids::{JobId, JobInstanceId, JobName};
 use peer_replication::job::document::to_document;
+use peer_replication::job::{StartPoint, Task};
 use peer_replication::stream::TransactionSet;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::cutover::readiness::failback_of;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::remote_server::RemoteServer;
 use crate::commands::arguments::{AdminLogin, job_name};
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::{CommandError, table_error};
@@ -76,6 +78,8 @@ pub struct RejoinView {
     pub failback: JobName,
     /// `CutoverParams::id` of the promotion.
     pub id: String,
+    pub job: JobId,
+    pub instance: JobInstanceId,
     /// Host and port of the old source.
     pub source: (String, u16),
     /// The old source's transactions that the new primary has.
@@ -109,7 +113,7 @@ impl PeerCommand for Rejoin {
         let record = live_job(peer, &self.job)?;
         let back = failback_name(&self.job);
         check_job(peer.caller(), &back)?;
-        let refuse = |found: &str, fix: Action| CommandError::exists(promotion_refused(&self.job, found, fix));
+        let refuse = |found: &str, fix: Action| CommandError::exists(rejoin_refused(&self.job, found, fix));
         let promotion = match Cutover::promotion(&record) {
             Some(promotion) if promotion.phase == CutoverPhase::Done => promotion,
             Some(_) => return Err(refuse("the promotion is unfinished", Action::job_command("promote", &[]))),
@@ -134,6 +138,7 @@ impl PeerCommand for Rejoin {
         let old_source = OldSource::of(&record).unwrap_or_default();
         let mut rejoined_at = old_source.rejoined_at.filter(|_| !is_held);
         match (step, failback) {
+            (RejoinStep::Plan, _) if rejoined_at.is_none() => require_both_sites(peer, &record, &promotion).await?,
             (RejoinStep::Begin, None) if rejoined_at.is_none() => {
                 if existing.is_some() {
                     change_job(peer, &back, JobTableChange::Purge, "rejoin", None).await?;
@@ -166,11 +171,35 @@ impl PeerCommand for Rejoin {
             failback: back,
             failback_incarnation: failback.map_or(0, |record| record.incarnation.0),
             id: promotion.id,
+            job: record.job_id(),
+            instance: promotion.instance,
             source: promotion.source,
             position: promotion.closed_at,
             rejoined_at,
         })
     }
+}
+
+/// Refuses to close the old source while it is unclear which server that is, or while it could not follow the new primary.
+async fn require_both_sites(peer: &PeerHandle, record: &JobRecord, promotion: &Cutover) -> Result<(), CommandError> {
+    let spec = parse_stored_spec(record)?;
+    let refuse = |found: &str, fix: Action| Err(CommandError::exists(rejoin_refused(&record.name, found, fix)));
+    let has_several_servers = !spec.source.standbys.is_empty() || spec.source.endpoint.group().is_some();
+    if has_several_servers && OldSource::of(record).is_none() {
+        let fix = Action::job_command("status", &[]).note("Wait until it says that the old source is back.");
+        return refuse("no peer has found the primary of the old site yet", fix);
+    }
+    let mut primary = RemoteServer::new(peer, &spec, Task::Sink).at(&promotion.target);
+    let reply = primary.ask(&ServerCommand::ReadProgress(record.job_id())).await;
+    if reply
+        .map_err(CommandError::failed)?
+        .standby
+        .is_some_and(|state| !state.logs_rows)
+    {
+        let fix = Action::manual("turn on the new primary's binary log, with binlog_format = ROW").then(Action::rerun(&[]));
+        return refuse("the new primary has no binary log in row format for it to follow", fix);
+    }
+    Ok(())
 }
 
 async fn submit_failback(peer: &PeerHandle, record: &JobRecord, promotion: &Cutover) -> Result<(), CommandError> {

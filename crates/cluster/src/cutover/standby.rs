@@ -5,7 +5,7 @@ use peer_replication::cutover::SourceViolation;
 use peer_replication::cutover::failback::can_keep_objects;
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::JobSpec;
-use peer_replication::objects::SealKey;
+use peer_replication::objects::{Inventory, ItemOutcome, SealKey};
 use peer_replication::stream::TransactionSet;
 use serde::{Deserialize, Serialize};
 
@@ -24,9 +24,12 @@ pub struct StandbyReport {
     pub current: String,
     pub stored: String,
     pub excluded: String,
+    /// What a takeover may need although nothing is known to be wrong, as short phrases.
+    #[serde(default)]
+    pub caveats: Vec<String>,
     /// Why the target could not take over with all objects; `None` if no reason is known.
     pub obstacle: Option<String>,
-    /// Whether `obstacle` has ended the reconciliation, so that the source may have newer objects.
+    /// Whether `obstacle` has kept the objects from being stored, so that the source may have newer ones.
     pub is_stale: bool,
 }
 
@@ -44,11 +47,16 @@ impl StandbyReport {
         Self::of(record).filter(|_| spec.keeps_objects() && !record.has_cutover_hold())
     }
 
-    /// Returns when the stored objects were read from the source, in RFC 3339.
-    pub fn stored_at(record: &JobRecord) -> Option<String> {
-        Self::of(record)
-            .filter(|report| report.key.is_some())
-            .map(|report| report.read_at)
+    /// Sets `current`, `stored` and `excluded`.
+    pub fn count(&mut self, inventory: &Inventory) {
+        self.current = inventory.summary(ItemOutcome::Verified);
+        self.stored = inventory.summary(ItemOutcome::Pending);
+        self.excluded = inventory.summary(ItemOutcome::Excluded);
+    }
+
+    /// Returns the report if the job has stored its objects.
+    pub fn with_objects(record: &JobRecord) -> Option<Self> {
+        Self::of(record).filter(|report| report.key.is_some())
     }
 
     /// Says in one line what becomes of the objects of the job's schemas; `None` for a job whose target is not a copy of whole schemas.
@@ -59,7 +67,7 @@ impl StandbyReport {
         if !spec.keeps_objects() {
             return Some("not replicated: views, routines, triggers, events and accounts".to_owned());
         }
-        let Some(report) = Self::of(record).filter(|report| report.key.is_some()) else {
+        let Some(report) = Self::with_objects(record) else {
             return Some("not stored on the target yet".to_owned());
         };
         let accounts = if spec.keeps_accounts() { "" } else { "accounts" };
@@ -72,6 +80,7 @@ impl StandbyReport {
         let parts = parts.iter().filter(|(_, list)| !list.is_empty());
         let mut parts: Vec<String> = parts.map(|(label, list)| format!("{label}: {list}")).collect();
         parts.push(format!("as of {:.19}Z", report.read_at));
+        parts.extend(report.caveats);
         Some(parts.join("; "))
     }
 }

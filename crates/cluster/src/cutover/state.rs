@@ -72,7 +72,7 @@ pub enum CutoverPhase {
     /// The target accepts writes.
     Opened,
     Done,
-    /// An operator purged the job while the cut-over was waiting for an unreachable server.
+    /// An operator purged or promoted the job while the cut-over was waiting for an unreachable server.
     Abandoned,
 }
 
@@ -117,7 +117,8 @@ pub struct Cutover {
     pub options: CutoverOptions,
     /// The peer that drives the cut-over, for as long as that peer is alive.
     pub driver: NodeId,
-    /// Host and port of the source when the cut-over began. Later changes to `hosts` or a database group do not affect it.
+    /// Host and port of the source when the cut-over began. Later changes to `hosts` or a database group do not affect it. For a
+    /// promotion, it is the primary of the old site as a peer last found it.
     pub source: (String, u16),
     pub target: (String, u16),
     /// Whether the target was read-only when the cut-over began.
@@ -215,16 +216,28 @@ impl Cutover {
         self.phase.is_running() && is_over && (self.fault.is_some() || self.is_promotion)
     }
 
+    /// Returns the unfinished switches of the job that this promotion must abandon. It overwrites that of its own initiator.
+    pub fn superseded_switches(&self, record: &JobRecord) -> Vec<Self> {
+        let is_unfinished = |other: &Self| !other.is_promotion && other.phase.is_running();
+        let is_superseded = |other: &Self| other.incarnation == self.incarnation && other.initiator != self.initiator;
+        Self::all(record).filter(is_unfinished).filter(is_superseded).collect()
+    }
+
+    #[must_use]
+    pub fn abandoned(self) -> Self {
+        Self {
+            phase: CutoverPhase::Abandoned,
+            ..self
+        }
+    }
+
     /// Returns the record with all stuck cut-overs marked as abandoned. A purge calls this so that they stop retrying.
     pub fn abandon_stuck(record: &JobRecord) -> JobRecord {
         Self::all(record)
             .filter(|cutover| cutover.is_stuck(record))
             .fold(record.clone(), |record, cutover| {
-                let abandoned = Self {
-                    phase: CutoverPhase::Abandoned,
-                    ..cutover
-                };
-                abandoned
+                cutover
+                    .abandoned()
                     .publication(record.incarnation)
                     .apply(&record.name, Some(&record))
                     .unwrap_or(record)
@@ -301,8 +314,14 @@ pub fn switch_refused(job: &JobName, found: impl Into<Redactable>, expected: &st
     Diagnostic::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }
 
-/// Returns a fault that explains why a job's target cannot take over, or why its old source cannot rejoin.
+/// Returns a fault that explains why a job's target cannot take over.
 pub fn promotion_refused(job: &JobName, found: impl Into<Redactable>, fix: impl Into<Action>) -> Diagnostic {
     let fix = fix.into().for_job(job);
     Diagnostic::new(ErrorCode::PromotionFailed, format!("promotion of job {job}"), found, "", fix)
+}
+
+/// Returns a fault that explains why the old source of a promoted job cannot follow the new primary.
+pub fn rejoin_refused(job: &JobName, found: impl Into<Redactable>, fix: impl Into<Action>) -> Diagnostic {
+    let fix = fix.into().for_job(job);
+    Diagnostic::new(ErrorCode::PromotionFailed, format!("old source of job {job}"), found, "", fix)
 }

@@ -2,7 +2,7 @@
 
 use peer_replication::ids::JobId;
 use peer_replication::job::JobSpec;
-use peer_replication::objects::{InstallReport, InstallStage, ObjectSelector, PackedObjects};
+use peer_replication::objects::{InstallReport, ObjectSelector, PackedObjects};
 use peer_replication::ownership::FenceRow;
 
 use crate::error::Error;
@@ -38,12 +38,11 @@ pub(super) async fn install(
     let protected = meta.protected(session).await?;
     objects.schemas.retain(|schema, _| !protected.contains(schema));
     objects.confine(&ObjectSelector::new(spec));
-    let precedes_takeover = matches!(plan.stage, InstallStage::Standby | InstallStage::Preparation);
-    if precedes_takeover && plan.is_permitted {
+    if plan.stage.precedes_takeover() && plan.is_permitted {
         ObjectLock::Schemas.acquire(session, meta.schema(), &job.name).await?;
     }
     ObjectLock::Installer.acquire(session, meta.schema(), &job.name).await?;
-    if precedes_takeover {
+    if plan.stage.precedes_takeover() {
         // A takeover closes the fence before it takes its lock, so no earlier stage can run after it.
         let fence = fence_row::read(session, &meta, job).await?;
         if fence.is_none_or(|fence| fence.owner_name == FenceRow::RETIRED) {

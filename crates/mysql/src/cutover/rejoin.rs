@@ -66,13 +66,19 @@ enum Content {
         before: Option<RowDisplay>,
         #[serde(skip_serializing_if = "Option::is_none")]
         after: Option<RowDisplay>,
-        /// Whether the change belongs to an XA transaction, which a later line may roll back.
+        /// Whether the change belongs to an XA transaction, whose outcome is on a later line.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         xa: bool,
     },
     Statement {
         schema: String,
         statement: String,
+    },
+    /// The end of an XA transaction whose changes are on earlier lines.
+    Outcome {
+        /// `xa_commit` or `xa_rollback`.
+        operation: &'static str,
+        prepared_transaction: String,
     },
 }
 
@@ -84,7 +90,17 @@ struct LogWriter<'a> {
     /// The open transaction, and its commit time in microseconds since 1970.
     open: Option<(TransactionId, u64)>,
     is_counted: bool,
+    /// The XA transactions whose changes are written, but whose outcome is not.
+    undecided: Vec<TransactionId>,
     saved: SavedTransactions,
+}
+
+/// Returns the number of XA transactions that are prepared on the server, in any schema.
+pub async fn count_prepared_transactions(database: &Database) -> Result<u64, Error> {
+    let mut session = session::connect(database).await?;
+    let prepared = session.rows::<mysql_async::Row>("XA RECOVER").await?;
+    session.close().await;
+    Ok(prepared.len() as u64)
 }
 
 /// Writes every change of the job's tables and every statement after `from` to `out`, as one JSON object per line.
@@ -117,6 +133,7 @@ pub fn save_transactions<'a>(
             meta_schema: quote::identifier(spec.sink.meta_schema()),
             open: None,
             is_counted: false,
+            undecided: Vec::new(),
             saved: SavedTransactions {
                 end: end.clone(),
                 ..SavedTransactions::default()
@@ -158,14 +175,27 @@ impl LogWriter<'_> {
         let mut reader = BinlogReader::open(database, options, scope).await?.observing();
         loop {
             let silence = |_| Error::timed_out(database.host.clone(), "send its binary log", SILENCE_MAX);
-            let written = match timeout(SILENCE_MAX, reader.next()).await.map_err(silence)?? {
+            let event = timeout(SILENCE_MAX, reader.next()).await.map_err(silence)??;
+            let is_last = match &event {
+                ReaderEvent::Commit { position }
+                | ReaderEvent::Prepared { position, .. }
+                | ReaderEvent::Resolved { position, .. }
+                | ReaderEvent::Position { position } => log_order(position) >= log_order(&end),
+                _ => false,
+            };
+            let written = match event {
                 ReaderEvent::Begin { gtid, commit_us } => {
                     self.open = Some((gtid, commit_us));
                     self.is_counted = false;
                     Ok(())
                 }
                 ReaderEvent::Changes { changes, .. } => changes.iter().try_for_each(|change| self.write_change(change, false)),
-                ReaderEvent::Held { changes, .. } => changes.iter().try_for_each(|change| self.write_change(change, true)),
+                ReaderEvent::Held { gtid, changes } => {
+                    if !self.undecided.contains(&gtid) {
+                        self.undecided.push(gtid);
+                    }
+                    changes.iter().try_for_each(|change| self.write_change(change, true))
+                }
                 ReaderEvent::Statement {
                     text,
                     default_schema,
@@ -178,17 +208,11 @@ impl LogWriter<'_> {
                         statement: text,
                     })
                 }
-                ReaderEvent::Commit { position }
-                | ReaderEvent::Prepared { position, .. }
-                | ReaderEvent::Resolved { position, .. }
-                | ReaderEvent::Position { position }
-                    if log_order(&position) >= log_order(&end) =>
-                {
-                    return Ok(Ok(()));
-                }
+                ReaderEvent::Release { gtid, .. } => self.write_outcome(&gtid, "xa_commit"),
+                ReaderEvent::Resolved { prepared, .. } => self.write_outcome(&prepared, "xa_rollback"),
                 _ => Ok(()),
             };
-            if written.is_err() {
+            if is_last || written.is_err() {
                 return Ok(written);
             }
         }
@@ -226,6 +250,20 @@ impl LogWriter<'_> {
         };
         self.saved.row_changes += 1;
         self.write(&content)
+    }
+
+    /// Does nothing if the transaction's outcome is already written.
+    fn write_outcome(&mut self, prepared: &TransactionId, operation: &'static str) -> std::io::Result<()> {
+        let Some(at) = self.undecided.iter().position(|gtid| gtid == prepared) else {
+            return Ok(());
+        };
+        let prepared_transaction = self.undecided.swap_remove(at).to_string();
+        // The transaction was counted with its changes.
+        self.is_counted = true;
+        self.write(&Content::Outcome {
+            operation,
+            prepared_transaction,
+        })
     }
 
     fn write(&mut self, content: &Content) -> std::io::Result<()> {

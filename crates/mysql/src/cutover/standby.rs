@@ -15,11 +15,13 @@ pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Res
         return Ok(None);
     }
     let sql = format!(
-        "SELECT gtid_set, source_commit_us, @@GLOBAL.event_scheduler = 'ON' FROM {} AND commit_seq > 0",
+        "SELECT gtid_set, source_commit_us, @@GLOBAL.event_scheduler = 'ON', @@GLOBAL.log_bin AND @@GLOBAL.binlog_format = 'ROW' \
+         FROM {} AND commit_seq > 0",
         meta.job_rows("progress", job)
     );
-    let progress = session.first::<(String, u64, bool)>(sql).await?;
-    let Some(((position, commit_us, runs_events), fence)) = progress.zip(fence_row::read(session, meta, job).await?) else {
+    let progress = session.first::<(String, u64, bool, bool)>(sql).await?;
+    let Some(((position, commit_us, runs_events, logs_rows), fence)) = progress.zip(fence_row::read(session, meta, job).await?)
+    else {
         return Ok(None);
     };
     let copy = progress_store::read_copy(session, meta, job).await?;
@@ -36,6 +38,7 @@ pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Res
             .filter(|intent| !matches!(intent.attempt, Attempt::Asked { .. } | Attempt::Refused { .. }))
             .map(|intent| intent.gtid),
         runs_events,
+        logs_rows,
     };
     Ok(Some((position, state)))
 }

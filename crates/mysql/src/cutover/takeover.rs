@@ -2,15 +2,40 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::cutover::{ServerCommand, ServerReply};
+use peer_replication::cutover::{CutoverParams, ServerCommand, ServerReply};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
-use peer_replication::ids::JobId;
+use peer_replication::ids::{JobId, JobInstanceId};
 use peer_replication::objects::{InstallReport, InstallStage, ObjectSet, PackedObjects, SealKey};
 use peer_schema::sql::name::TableName;
 
 /// A way to run commands on one of a job's servers: with the job's account through a peer, or with an administrator's login.
 pub trait ServerAccess: Send {
     fn run(&mut self, order: &ServerCommand) -> impl Future<Output = Result<ServerReply, Diagnostic>> + Send;
+}
+
+/// Fences the job for good. Returns whether this cutover has already opened the target, whose objects and counters then belong to the
+/// applications.
+///
+/// # Errors
+/// Also if another switch or promotion of the job has opened the target.
+pub async fn retire_job(
+    target: &mut impl ServerAccess,
+    job: &JobId,
+    instance: &JobInstanceId,
+    terms: &CutoverParams,
+) -> Result<bool, Diagnostic> {
+    target.run(&ServerCommand::Retire(job.clone(), instance.clone())).await?;
+    let decision = target.run(&ServerCommand::Prepare(terms.clone())).await?.is_committed;
+    if decision == Some(false) {
+        return Err(Diagnostic::new(
+            ErrorCode::CutoverFailed,
+            format!("target of job {}", job.name),
+            "its meta schema says that another switch or promotion of the job has opened it",
+            "",
+            "if none has taken place, delete the job's rows from the table `cutover` in that schema",
+        ));
+    }
+    Ok(decision.is_some())
 }
 
 /// Returns the job's objects on a server, and the server's state after they were read.

@@ -213,8 +213,14 @@ pub(super) async fn parse(session: &mut Session, program: &Program, statement: &
     parsed.and(session.execute(PLAIN_CONTEXT).await.map(drop))
 }
 
-/// Runs a program's `CREATE` statement under the program's context.
-pub(super) async fn create(session: &mut Session, program: &Program, statement: &str) -> Result<(), Error> {
+/// Creates a program under its context. `replaces` says that the server has one of this name.
+pub(super) async fn create(session: &mut Session, program: &Program, replaces: bool) -> Result<(), Error> {
+    let object = program.object();
+    let statement = program.create_statement(session.flavor().server(), replaces);
+    let statement = &statement.map_err(|reason| session.unexpected(reason, format!("the definition of {object}")))?;
+    if replaces && object.kind != ObjectKind::View {
+        remove(session, object).await?;
+    }
     let created = async {
         enter_context(session, program).await?;
         // The body is user-supplied, and `SHOW CREATE` can turn it into several statements, because it converts one Shift JIS

@@ -227,6 +227,8 @@ pub struct StandbyState {
     pub unfinished_change: Option<String>,
     /// Whether `event_scheduler` is on.
     pub runs_events: bool,
+    /// Whether the server has a binary log in row format, which a failback job needs.
+    pub logs_rows: bool,
 }
 
 impl StandbyState {

@@ -57,6 +57,10 @@ impl DdlPolicy {
         DdlKind::VARIANTS.iter().all(|kind| self.action(*kind) == DdlAction::Apply)
     }
 
+    pub fn skips_any(&self) -> bool {
+        DdlKind::VARIANTS.iter().any(|kind| self.action(*kind) == DdlAction::Skip)
+    }
+
     /// Returns the action for a kind of change. `DropColumn` falls back to the action for `AlterTable` unless it has its own.
     pub fn action(&self, kind: DdlKind) -> DdlAction {
         match self {

@@ -289,6 +289,16 @@ impl Account {
         if let Some(lacking) = privilege::list(wanted.filter(|privilege| !held.includes(privilege))) {
             return Err(format!("on the target, it lacks {lacking}"));
         }
+        self.verify_login(actual)
+    }
+
+    /// Whether the target's account `actual` is this confined one, and differs at most in its privileges. Another job may have created it
+    /// for other schemas, or the source may have granted more since it was created.
+    pub fn can_complete(&self, actual: &Self) -> bool {
+        self.is_confined && self.has_same_credentials(actual) && self.verify_login(actual).is_ok()
+    }
+
+    fn verify_login(&self, actual: &Self) -> ItemResult {
         let own = &self.definition;
         let other = &actual.definition;
         let mut remarks = Vec::new();

@@ -116,6 +116,11 @@ impl fmt::Display for ItemName {
     }
 }
 
+/// Formats the first few names as a list for use in a message.
+pub fn format_items<'a>(names: impl IntoIterator<Item = &'a ItemName>) -> String {
+    abbreviated_list(&names.into_iter().map(ToString::to_string).collect::<Vec<_>>())
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemOutcome {
@@ -355,8 +360,7 @@ impl Inventory {
         let items = self.with_outcome(outcome).filter(|item| !item.detail.is_empty());
         let groups = items.into_group_map_by(|item| &item.detail).into_iter();
         let sentence = |(detail, items): (&String, Vec<&InventoryItem>)| {
-            let names: Vec<String> = items.iter().map(|item| item.name.to_string()).collect();
-            let names = abbreviated_list(&names);
+            let names = format_items(items.iter().map(|item| &item.name));
             match outcome {
                 ItemOutcome::Verified | ItemOutcome::Pending => format!("Note: {names}: {detail}."),
                 _ => format!("Not verified: {names}: {}.", detail.trim_end_matches('.')),

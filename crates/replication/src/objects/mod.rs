@@ -17,7 +17,8 @@ mod token_reader;
 
 pub use account::Account;
 pub use inventory::{
-    Inventory, InventoryItem, ItemFilter, ItemKind, ItemName, ItemOutcome, ItemPattern, ItemResult, UNLISTED, has_wildcard,
+    Inventory, InventoryItem, ItemFilter, ItemKind, ItemName, ItemOutcome, ItemPattern, ItemResult, UNLISTED, format_items,
+    has_wildcard,
 };
 pub use name::{AccountName, ObjectKind, ServerObject};
 pub use needs::{ObjectNeed, PrivilegeLevel, ServerClass};

@@ -6,6 +6,7 @@ use peer_schema::definition::ServerVersion;
 use peer_schema::sql::name::TableName;
 use serde::{Deserialize, Serialize};
 
+use crate::diagnostic::{Action, Side};
 use crate::job::JobSpec;
 use crate::objects::account::Account;
 use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
@@ -47,6 +48,12 @@ impl ObjectSet {
             inventory.settle(item, ItemOutcome::Excluded, String::new());
         }
         inventory
+    }
+
+    /// Whether the privileges of some program's definer could not be read on the source.
+    pub fn has_unknown_definer(&self) -> bool {
+        let is_known = |program: &Program| self.definers.iter().any(|(name, _)| name == program.definer());
+        !self.programs.iter().all(is_known)
     }
 
     /// Leaves out the items that match the filter's excludes.
@@ -93,6 +100,11 @@ impl ObjectSet {
             && !self.excluded.iter().any(may_be)
     }
 
+    /// Whether both sets have the same programs and accounts. Their counters may differ.
+    pub fn has_same_definitions(&self, other: &Self) -> bool {
+        self.programs == other.programs && self.accounts == other.accounts
+    }
+
     pub fn enabled_events(&self) -> Vec<ServerObject> {
         let enabled = self.programs.iter().filter(|program| program.is_enabled());
         enabled.map(|program| program.object().clone()).collect()
@@ -112,15 +124,50 @@ pub enum InstallStage {
     Takeover,
 }
 
+impl InstallStage {
+    /// Whether the stage writes to a target that still follows its job. Only such a stage drops obsolete programs, because a takeover
+    /// may run as an administrator, and any job's account can forge the record that calls a program obsolete.
+    pub fn precedes_takeover(self) -> bool {
+        matches!(self, Self::Standby | Self::Preparation)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallReport {
     pub inventory: Inventory,
     /// The items that this run has created or replaced.
     pub created: Vec<ItemName>,
+    /// The outdated programs of the target that this run has left for a later stage to replace.
+    pub outdated: Vec<ItemName>,
+    /// The programs of the target that the job has recorded, and that the source no longer has. See `InstallStage::precedes_takeover`.
+    pub obsolete: Vec<ItemName>,
+    /// The existing accounts of the target whose password hash is not the source's.
+    pub other_passwords: Vec<ItemName>,
     /// Whether an item has failed only because `log_bin_trust_function_creators` is off.
     pub needs_trusted_creators: bool,
     /// Whether an item has failed only for lack of `--allow-stronger-definers`.
     pub needs_consent: bool,
     /// Whether an item has failed because the target's account lacks a privilege.
     pub lacks_privileges: bool,
+}
+
+impl InstallReport {
+    /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges
+    /// and settings that it lacks, if it can.
+    pub fn refusal(&self, preparation: Option<Action>) -> Option<(String, Action)> {
+        let first = self.inventory.with_outcome(ItemOutcome::Failed).next()?;
+        let fix = match preparation {
+            Some(preparation) if self.lacks_privileges || self.needs_trusted_creators => preparation,
+            None if self.needs_trusted_creators => {
+                Action::sql("SET GLOBAL log_bin_trust_function_creators = ON").on(Side::Target)
+            }
+            _ if self.needs_consent => Action::rerun(&["--allow-stronger-definers"])
+                .note("The source's code then runs with the definers' privileges on the target."),
+            _ => Action::manual("correct the causes").note(format!(
+                "If you cannot, leave an item out, as with --exclude '{}'.",
+                first.name.pattern()
+            )),
+        };
+        Some((self.inventory.failures()?, fix))
+    }
 }

@@ -1,5 +1,6 @@
-//! Creates and compares accounts. An existing account is never changed, and an account whose grants fail is dropped again, because with
-//! only some of its statements it may be stronger than the source's.
+//! Creates and compares accounts. A new account whose grants fail is dropped again, because with only some of its statements it may be
+//! stronger than the source's. An existing account is changed in one way only: if it has the source's password hash, it gets the
+//! source's privileges on a job's schemas.
 
 use peer_replication::objects::{Account, GrantObject, InstallStage, ItemKind, ItemName, ItemResult, ObjectNeed};
 use peer_schema::printable::one_line;
@@ -43,7 +44,7 @@ pub(super) async fn create(run: &mut Installation<'_>) -> Result<Vec<WantedAccou
             Err(error) => return Err(error),
         }
     }
-    if matches!(run.plan.stage, InstallStage::Check | InstallStage::Standby) {
+    if !creates_accounts(run) {
         wanted.retain(|account| account.existing.is_some());
     }
     let mut created = Vec::new();
@@ -209,13 +210,17 @@ fn refusal(run: &mut Installation<'_>, error: Error, statement: &str) -> Result<
 /// Compares the existing accounts, and completes or drops the new ones.
 pub(super) async fn complete(run: &mut Installation<'_>, accounts: Vec<WantedAccount>) -> Result<(), Error> {
     let mut created = Vec::new();
-    for wanted in accounts {
-        match &wanted.existing {
-            Some(actual) => {
-                let result = compare(run, &wanted, actual);
-                run.report.inventory.record(&wanted.item, result);
-            }
-            None => created.push(wanted),
+    for mut wanted in accounts {
+        let Some(actual) = wanted.existing.take() else {
+            created.push(wanted);
+            continue;
+        };
+        if !wanted.account.has_same_credentials(&actual) {
+            run.report.other_passwords.push(wanted.item.clone());
+        }
+        match compare(run, &wanted, &actual) {
+            Err(_) if wanted.account.can_complete(&actual) => add_privileges(run, wanted).await?,
+            result => run.report.inventory.record(&wanted.item, result),
         }
     }
     // A role that is dropped is taken from the accounts that have it, so the others are granted again until none fails.
@@ -232,20 +237,55 @@ pub(super) async fn complete(run: &mut Installation<'_>, accounts: Vec<WantedAcc
             created.extend(complete.drain(..).map(|(wanted, _)| wanted));
         }
     }
-    for (mut wanted, missing) in complete {
-        let Lookup::Found(actual) = accounts::read(run.session, wanted.account.name()).await? else {
-            run.fail(&wanted.item, "the target does not list it after its creation");
-            continue;
-        };
-        run.record(&wanted.item, wanted.account.digest(), actual.digest()).await?;
-        let remarks = missing
-            .iter()
-            .map(|object| format!("without its privileges on {object}, which the target lacks"));
-        wanted.remarks.extend(remarks);
-        run.report.inventory.record(&wanted.item, Ok(wanted.remarks.join("; ")));
-        run.report.created.push(wanted.item);
+    for (wanted, missing) in complete {
+        run.report.created.push(wanted.item.clone());
+        confirm(run, wanted, &missing).await?;
     }
     Ok(())
+}
+
+/// Grants an existing account what it lacks. It stays pending in a stage that creates no accounts.
+async fn add_privileges(run: &mut Installation<'_>, mut wanted: WantedAccount) -> Result<(), Error> {
+    let has_partial_revokes = accounts::has_partial_revokes(run.session).await?;
+    match wanted.account.grant_statements(run.server, has_partial_revokes) {
+        Ok(grants) => wanted.grants = grants,
+        Err(reason) => {
+            run.fail(&wanted.item, reason);
+            return Ok(());
+        }
+    }
+    if !creates_accounts(run) {
+        return Ok(());
+    }
+    wanted
+        .remarks
+        .push("it existed, and has been granted the source's privileges on the job's schemas".to_owned());
+    match grant(run, &wanted).await? {
+        Ok(missing) => confirm(run, wanted, &missing).await,
+        Err(reason) => {
+            run.fail(&wanted.item, reason);
+            Ok(())
+        }
+    }
+}
+
+/// Records an account whose grants have run. `missing` names the objects that were left out because they do not exist.
+async fn confirm(run: &mut Installation<'_>, mut wanted: WantedAccount, missing: &[String]) -> Result<(), Error> {
+    let Lookup::Found(actual) = accounts::read(run.session, wanted.account.name()).await? else {
+        run.fail(&wanted.item, "the target does not list it after its creation");
+        return Ok(());
+    };
+    run.record(&wanted.item, wanted.account.digest(), actual.digest()).await?;
+    let remarks = missing
+        .iter()
+        .map(|object| format!("without its privileges on {object}, which the target lacks"));
+    wanted.remarks.extend(remarks);
+    run.report.inventory.record(&wanted.item, Ok(wanted.remarks.join("; ")));
+    Ok(())
+}
+
+fn creates_accounts(run: &Installation<'_>) -> bool {
+    matches!(run.plan.stage, InstallStage::Preparation | InstallStage::Takeover)
 }
 
 fn compare(run: &Installation<'_>, wanted: &WantedAccount, actual: &Account) -> ItemResult {

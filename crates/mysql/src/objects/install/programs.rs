@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use peer_replication::objects::{
     AccountName, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed, Privilege, Program,
-    ServerObject,
 };
 use peer_schema::quote;
 
@@ -55,7 +54,7 @@ struct ProgramInstaller<'r, 'a> {
 }
 
 /// # Errors
-/// The connection is gone, or a lock wait has timed out. After a timeout, all other programs have been handled.
+/// The connection is gone, or a lock wait has timed out. A program that is locked does not hold back the others.
 pub(super) async fn install(run: &mut Installation<'_>) -> Result<(), Error> {
     let sql = "SELECT @@GLOBAL.log_bin AND NOT @@GLOBAL.log_bin_trust_function_creators";
     let mut installer = ProgramInstaller {
@@ -64,9 +63,12 @@ pub(super) async fn install(run: &mut Installation<'_>) -> Result<(), Error> {
         definers: BTreeMap::new(),
         run,
     };
-    let mut lock_timeout = None;
     if installer.may_write() {
-        lock_timeout = installer.clean_up().await?;
+        installer.restore_collations().await?;
+    }
+    let mut lock_timeout = None;
+    if installer.run.plan.job.is_some() {
+        lock_timeout = installer.drop_obsolete().await?;
     }
     let mut pending: Vec<&Program> = installer.run.objects.programs.iter().collect();
     loop {
@@ -127,31 +129,47 @@ impl ProgramInstaller<'_, '_> {
         }
     }
 
-    /// Restores a schema's collation after an interruption, and drops the job's programs that the source no longer has. Returns the
-    /// error of a lock wait that has timed out.
-    async fn clean_up(&mut self) -> Result<Option<Error>, Error> {
+    /// Restores the collation of each schema that an interrupted run has left changed.
+    async fn restore_collations(&mut self) -> Result<(), Error> {
+        for schema in self.run.objects.schemas.keys() {
+            let schema = self.run.plan.renamed.unwrap_or(schema);
+            if let Some(record) = self.run.records.own(&ItemName::new(ItemKind::Schema, schema, "")).cloned() {
+                self.restore_collation(schema, &record.source_digest).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the job's programs that the source no longer has, and drops them if the stage does that. Returns the error of a lock wait
+    /// that has timed out.
+    async fn drop_obsolete(&mut self) -> Result<Option<Error>, Error> {
+        let drops = self.may_write() && self.run.plan.stage.precedes_takeover();
         let mut lock_timeout = None;
         for item in self.run.records.own_items() {
-            let Some(record) = self.run.records.own(&item).cloned() else {
+            let Some(object) = item.program().filter(|_| self.run.objects.lacks(&item)) else {
                 continue;
             };
-            if item.kind == ItemKind::Schema && self.run.objects.schemas.contains_key(&item.schema) {
-                self.restore_collation(&item.schema, &record.source_digest).await?;
-            }
-            let is_obsolete = |_: &ServerObject| self.run.plan.job.is_some() && self.run.objects.lacks(&item);
-            let Some(object) = item.program().filter(is_obsolete) else {
-                continue;
-            };
-            let dropped = match programs::read(self.run.session, &object).await? {
-                Lookup::Found(actual) if self.is_own(&actual) => programs::remove(self.run.session, &object).await,
+            let is_obsolete = match programs::read(self.run.session, &object).await? {
+                Lookup::Found(actual) => self.is_own(&actual),
+                Lookup::Missing => false,
                 Lookup::Unreadable(_) => continue,
-                Lookup::Found(_) | Lookup::Missing => Ok(()),
             };
-            match dropped {
-                Ok(()) => self.run.records.forget(self.run.session, &item).await?,
-                Err(error) if error.is_lock_conflict() => lock_timeout = Some(error),
-                Err(error) if error.is_missing_privilege() => {}
-                Err(error) => return Err(error),
+            if drops && is_obsolete {
+                match programs::remove(self.run.session, &object).await {
+                    Ok(()) => {}
+                    Err(error) if error.is_lock_conflict() => {
+                        lock_timeout = Some(error);
+                        continue;
+                    }
+                    Err(error) if error.is_missing_privilege() => continue,
+                    Err(error) => return Err(error),
+                }
+            }
+            if drops {
+                self.run.records.forget(self.run.session, &item).await?;
+            }
+            if is_obsolete {
+                self.run.report.obsolete.push(item);
             }
         }
         Ok(lock_timeout)
@@ -204,10 +222,12 @@ impl ProgramInstaller<'_, '_> {
             return Ok(step);
         }
         if self.creates(wanted.object().kind) {
-            self.create(original, wanted, replaces, remarks).await
-        } else {
-            self.try_out(original, &wanted).await
+            return self.create(original, wanted, replaces, remarks).await;
         }
+        if replaces {
+            self.run.report.outdated.push(original.item());
+        }
+        self.try_out(original, &wanted).await
     }
 
     fn is_copy(&self, actual: &Program, wanted: &Program, original: &Program) -> bool {
@@ -379,7 +399,7 @@ impl ProgramInstaller<'_, '_> {
         let item = wanted.item();
         let before = self.run.records.own(&item).cloned();
         self.run.record(&item, original.digest(), String::new()).await?;
-        let mut created = self.execute(original, &wanted, replaces).await;
+        let mut created = self.execute(original, &wanted, replaces).await?;
         // Even with consent, the account of `peer copy` never runs the code of an ordinary user.
         let is_replaceable = self.run.plan.job.is_none() && (wanted.definer().user == "root" || wanted.is_invoker_view());
         let mut refusal = None;
@@ -395,7 +415,7 @@ impl ProgramInstaller<'_, '_> {
             ));
             if refusal.is_none() {
                 wanted = wanted.with_definer(&own);
-                created = self.execute(original, &wanted, replaces).await;
+                created = self.execute(original, &wanted, replaces).await?;
             }
         }
         if let Err(error) = created {
@@ -434,12 +454,27 @@ impl ProgramInstaller<'_, '_> {
         Ok(Step::Verified(remarks.join("; ")))
     }
 
-    /// A program takes its schema's default collation, so that is changed meanwhile if necessary, as `mysqldump` does.
-    async fn execute(&mut self, original: &Program, wanted: &Program, replaces: bool) -> Result<(), Error> {
-        let object = wanted.object();
-        let schema = &object.scope;
-        let sql = wanted.create_statement(self.run.server, replaces);
-        let sql = sql.map_err(|reason| self.run.session.unexpected(reason, format!("the definition of {object}")))?;
+    /// Creates a program, and returns the server's answer. A program takes its schema's default collation, so that is changed meanwhile
+    /// if necessary, as `mysqldump` does.
+    ///
+    /// # Errors
+    /// The collation cannot be restored. The run must then end as if it had been interrupted, because the program may exist.
+    async fn execute(&mut self, original: &Program, wanted: &Program, replaces: bool) -> Result<Result<(), Error>, Error> {
+        let schema = &wanted.object().scope;
+        let saved = match self.enter_schema(original, wanted).await {
+            Ok(saved) => saved,
+            Err(error) => return Ok(Err(error)),
+        };
+        let created = programs::create(self.run.session, wanted, replaces).await;
+        if let Some(collation) = saved {
+            self.restore_collation(schema, &collation).await?;
+        }
+        Ok(created)
+    }
+
+    /// Makes the program's schema exist with the program's collation. Returns the former collation if it had to be changed.
+    async fn enter_schema(&mut self, original: &Program, wanted: &Program) -> Result<Option<String>, Error> {
+        let schema = &wanted.object().scope;
         if !self.collations.contains_key(schema) {
             // A job creates only the schemas that have tables.
             let collation = self.run.objects.schemas.get(&original.object().scope);
@@ -448,23 +483,13 @@ impl ProgramInstaller<'_, '_> {
         }
         let default = self.collations.get(schema).cloned().unwrap_or_default();
         let collation = wanted.context().database_collation.as_ref();
-        let collation = collation.filter(|collation| **collation != self.run.session.flavor().collation(&default));
-        if let Some(collation) = collation {
-            let item = ItemName::new(ItemKind::Schema, schema, "");
-            self.run.record(&item, default.clone(), String::new()).await?;
-            self.run.session.execute(alter_collation(schema, collation)).await?;
-        }
-        let mut created = Ok(());
-        if replaces && object.kind != ObjectKind::View {
-            created = programs::remove(self.run.session, object).await;
-        }
-        if created.is_ok() {
-            created = programs::create(self.run.session, wanted, &sql).await;
-        }
-        if collation.is_some() {
-            self.restore_collation(schema, &default).await?;
-        }
-        created
+        let Some(collation) = collation.filter(|collation| **collation != self.run.session.flavor().collation(&default)) else {
+            return Ok(None);
+        };
+        let item = ItemName::new(ItemKind::Schema, schema, "");
+        self.run.record(&item, default.clone(), String::new()).await?;
+        self.run.session.execute(alter_collation(schema, collation)).await?;
+        Ok(Some(default))
     }
 
     async fn restore_collation(&mut self, schema: &str, collation: &str) -> Result<(), Error> {

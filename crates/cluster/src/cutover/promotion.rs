@@ -1,0 +1,90 @@
+//! What `peer promote` tells an operator about the target (docs/algorithms/promotion.md).
+
+use peer_replication::cutover::StandbyState;
+use peer_replication::cutover::failback::can_keep_objects;
+use peer_replication::job::JobSpec;
+use peer_replication::stream::TransactionSet;
+use peer_replication::text::wall_time::rfc3339;
+use peer_schema::printable::abbreviated_list;
+
+use crate::cutover::standby::StandbyReport;
+use crate::job_table::record::JobRecord;
+
+/// Returns what the target lacks although it has the job's position, each as a noun phrase.
+pub fn omissions(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
+    let mut omissions = Vec::new();
+    if !can_keep_objects(spec) || !spec.selection.excludes.is_empty() {
+        omissions.push("the tables that the job does not select".to_owned());
+    }
+    if spec.sink.as_mysql().is_some_and(|sink| sink.on_ddl.skips_any()) {
+        omissions.push("the statements that `on_ddl` skips".to_owned());
+    }
+    let skipped: Vec<String> = record.current_skips().into_keys().collect();
+    if !skipped.is_empty() {
+        omissions.push(format!("what `peer skip` has left out ({})", abbreviated_list(&skipped)));
+    }
+    omissions
+}
+
+/// Says up to where the target has the source's transactions. `caught_up_ms` is a time at which the job is known to have had them all,
+/// in milliseconds since 1970; it is later than the last commit if the source was idle.
+pub fn completeness(position: &TransactionSet, state: &StandbyState, caught_up_ms: Option<u64>, omissions: &[String]) -> String {
+    let last_commit_ms = (state.commit_us > 0).then_some(state.commit_us / 1000);
+    let until = match last_commit_ms.max(caught_up_ms) {
+        Some(time) => format!("{} ({position})", rfc3339(time)),
+        None => position.to_string(),
+    };
+    let unfinished = state.incomplete.iter().map(|table| format!("a part of {table}"));
+    let exceptions: Vec<String> = omissions.iter().cloned().chain(unfinished).collect();
+    let mut text = format!("The target has every transaction that the source committed up to {until}");
+    if !exceptions.is_empty() {
+        text += &format!(", except for {}", abbreviated_list(&exceptions));
+    }
+    text += ". Later ones may be missing.";
+    if let Some(transaction) = &state.unfinished_change {
+        text += &format!(" The schema change {transaction} may be partly applied.");
+    }
+    text
+}
+
+/// Says which views, stored programs and accounts a takeover would have, one sentence each.
+pub fn object_notes(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !spec.keeps_accounts() {
+        notes.push("Note: the job keeps no accounts, because it lacks `accounts = true`.".to_owned());
+    }
+    if !spec.keeps_objects() {
+        notes.push("Note: the job keeps no views, routines, triggers or events, because it lacks `objects = true`.".to_owned());
+    } else if let Some(report) = StandbyReport::with_objects(record) {
+        let read_at = &report.read_at;
+        notes.push(format!(
+            "The stored objects were read from the source at {read_at:.19}Z. Later changes to them are missing."
+        ));
+        if let Some(obstacle) = report.obstacle.filter(|_| report.is_stale) {
+            notes.push(format!("Note: the job could not keep them current: {obstacle}."));
+        }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::sql::name::TableName;
+
+    use super::*;
+
+    #[test]
+    fn completeness_names_the_later_time_and_every_exception() {
+        let position = TransactionSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7").unwrap();
+        let mut state = StandbyState {
+            commit_us: 1_000_000,
+            ..StandbyState::default()
+        };
+        let text = completeness(&position, &state, Some(2000), &[]);
+        assert!(text.contains("T00:00:02.000Z") && !text.contains("except"), "{text}");
+        state.incomplete.push(TableName::new("shop", "t"));
+        let text = completeness(&position, &state, None, &["a skip".to_owned()]);
+        assert!(text.contains("T00:00:01.000Z"), "{text}");
+        assert!(text.contains("except for a skip, a part of shop.t."), "{text}");
+    }
+}
