@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use itertools::Itertools;
 use peer_flow::login::secrets::{SecretError, SecretStore};
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::cutover;
@@ -100,7 +101,8 @@ impl<'a> Administrator<'a> {
         for host in session.rows::<String>(sql).await.map_err(CommandError::failed)? {
             let grantee = AccountName::new(user, host).quoted(server);
             let applicable = statements.iter().filter(|statement| statement.is_for(server.into()));
-            for sql in applicable.filter_map(|statement| Some(format!("{}{grantee}", statement.sql.strip_suffix(account)?))) {
+            let grants = applicable.filter_map(|statement| Some(format!("{}{grantee}", statement.sql.strip_suffix(account)?)));
+            for sql in grants.unique() {
                 session.execute(&sql).await.map_err(CommandError::failed)?;
                 granted.push(sql);
             }

@@ -136,7 +136,7 @@ impl Promotion<'_> {
         if !accounts.is_empty() {
             let list = accounts.join(", ");
             self.log.add(format!(
-                "These accounts are to be created or completed, with privileges only on the job's schemas: {list}."
+                "These accounts are to be created or updated, with privileges only on the job's schemas: {list}."
             ));
         }
         let summary = report.inventory.summary(ItemOutcome::Pending);
@@ -147,12 +147,7 @@ impl Promotion<'_> {
         if !report.outdated.is_empty() {
             self.log.add(format!("To be replaced: {}.", format_items(&report.outdated)));
         }
-        if !report.obsolete.is_empty() {
-            self.log.add(format!(
-                "Note: the source no longer has {}, which a promotion does not drop.",
-                format_items(&report.obsolete)
-            ));
-        }
+        self.log.extend(report.obsolete_notes());
         if !state.runs_events && !objects.enabled_events().is_empty() {
             self.log
                 .add("Note: event_scheduler is off on the target, so the events will not run until you turn it on.");

@@ -5,13 +5,14 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use itertools::Itertools;
 use peer_cluster::cutover::rejoin_refused;
 use peer_mysql::cutover::rejoin::{SavedTransactions, count_prepared_transactions, hand_over_programs, save_transactions};
 use peer_mysql::cutover::takeover::{ServerAccess, read_objects};
 use peer_replication::check::JobGrants;
 use peer_replication::cutover::failback::failback;
 use peer_replication::cutover::{CutoverParams, ServerCommand};
-use peer_replication::diagnostic::{Action, Diagnostic};
+use peer_replication::diagnostic::{Action, Diagnostic, Side};
 use peer_replication::job::database::format_address;
 use peer_replication::job::{JobSpec, StartPoint, Task};
 use peer_replication::objects::{ObjectKind, ObjectSet};
@@ -19,6 +20,7 @@ use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
 use peer_replication::verify::{Repair, VerifyReport};
 use peer_schema::printable::abbreviated_list;
+use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
@@ -102,10 +104,14 @@ impl Return<'_> {
         let logging_in = Administrator::log_in(self.spec, Task::Source, &self.plan.source, &self.command.admin);
         let mut source = self.runtime.block_on(logging_in)?;
         let transactions = self.unused_path("transactions.jsonl");
+        if transactions != self.path(1, "transactions.jsonl") {
+            self.log
+                .add("Note: keep the files of the earlier runs too. They may have what this run no longer finds.");
+        }
         let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
         let ClosedSource { objects, tables, note } = self
             .runtime
-            .block_on(close(&mut source, &self.plan))
+            .block_on(close(&mut source, self.spec, &self.plan))
             .map_err(CommandError::failed)?;
         let (host, port) = &self.plan.source;
         self.log.add(format!(
@@ -234,26 +240,32 @@ impl Return<'_> {
             }
             return Ok(());
         }
+        let names: Vec<String> = unsaved.iter().map(ToString::to_string).collect();
         let found = format!(
             "some rows of {} cannot be compared, so they may have changes that are in neither file",
-            abbreviated_list(&unsaved)
+            abbreviated_list(&names)
         );
-        let fix =
-            Action::manual("move these tables to another schema on the old source, with RENAME TABLE").then(Action::rerun(&[]));
+        // A table that is only renamed would keep its foreign keys to the job's tables, and theirs to it.
+        let tables = unsaved.iter().map(|table| quote::table(table)).join(", ");
+        let drop = Action::sql(format!("SET foreign_key_checks = 0; DROP TABLE {tables}")).on(Side::Source);
+        let fix = Action::manual("save these tables of the old source, as with mysqldump").then(drop);
         Err(self.refusal(
             &found,
-            fix.note("Also move the tables whose foreign keys refer to them. The failback job then copies them all again."),
+            fix.then(Action::rerun(&[])).note("The failback job then copies them again."),
         ))
     }
 
-    /// Returns a path for `JOB-name` that does not exist. A repeated run gets `JOB-2-name`.
-    fn unused_path(&self, name: &str) -> PathBuf {
+    /// Returns `JOB-name` for the first run, and `JOB-2-name` for the second.
+    fn path(&self, run: u32, name: &str) -> PathBuf {
         let directory = self.command.output.as_deref().unwrap_or(Path::new("."));
-        let path = |number: u32| match number {
+        match run {
             1 => directory.join(format!("{}-{name}", self.spec.name)),
-            _ => directory.join(format!("{}-{number}-{name}", self.spec.name)),
-        };
-        let mut paths = (1..u32::MAX).map(path);
+            _ => directory.join(format!("{}-{run}-{name}", self.spec.name)),
+        }
+    }
+
+    fn unused_path(&self, name: &str) -> PathBuf {
+        let mut paths = (1..u32::MAX).map(|run| self.path(run, name));
         paths.find(|path| path.symlink_metadata().is_err()).unwrap_or_default()
     }
 
@@ -263,13 +275,19 @@ impl Return<'_> {
 }
 
 /// Returns the tables of which the old source may have values that are in neither file.
-fn unsaved_tables(report: &VerifyReport, unread: &[String], saved: &SavedTransactions, existing: &[TableName]) -> Vec<String> {
+fn unsaved_tables<'a>(
+    report: &VerifyReport,
+    unread: &[String],
+    saved: &SavedTransactions,
+    existing: &'a [TableName],
+) -> Vec<&'a TableName> {
     let unsaved = report.tables.iter().filter(|table| {
         let is_compared = table.is_complete() && !table.has_extra_columns && !unread.contains(&table.source);
-        let is_saved = is_compared && (saved.gap.is_none() || table.definition_differences.is_empty());
-        !is_saved && existing.iter().any(|name| name.to_string() == table.target)
+        !is_compared || saved.gap.is_some() && !table.definition_differences.is_empty()
     });
-    unsaved.map(|table| table.target.clone()).collect()
+    unsaved
+        .filter_map(|table| existing.iter().find(|name| name.to_string() == table.target))
+        .collect()
 }
 
 struct ClosedSource {
@@ -280,7 +298,7 @@ struct ClosedSource {
 }
 
 /// Closes the old source to applications.
-async fn close(source: &mut Administrator<'_>, plan: &RejoinView) -> Result<ClosedSource, Diagnostic> {
+async fn close(source: &mut Administrator<'_>, spec: &JobSpec, plan: &RejoinView) -> Result<ClosedSource, Diagnostic> {
     let job = &plan.job.name;
     // A host name or a proxy is often pointed to the new primary after a promotion.
     let progress = source.run(&ServerCommand::ReadProgress(plan.job.clone())).await?.standby;
@@ -290,7 +308,10 @@ async fn close(source: &mut Administrator<'_>, plan: &RejoinView) -> Result<Clos
         let fix = Action::manual("make that address lead to the old source again, on this machine and on the old site's peers");
         return Err(rejoin_refused(job, found, fix.then(Action::rerun(&[]))));
     }
-    let (objects, _) = read_objects(source, false).await?;
+    let (mut objects, _) = read_objects(source, spec.keeps_accounts()).await?;
+    objects
+        .accounts
+        .retain(|account| account.name().user != spec.source.endpoint.user);
     let survey = source
         .run(&ServerCommand::Survey(objects.schemas.keys().cloned().collect()))
         .await?

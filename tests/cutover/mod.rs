@@ -1,5 +1,6 @@
 //! Moving applications and jobs to another server: `peer switch`, failover and database groups.
 
+mod accounts;
 mod failover;
 mod groups;
 mod moves;

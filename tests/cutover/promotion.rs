@@ -280,15 +280,9 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
         sites.cli(&["alerts"]).to_string().contains("PEER2074").then_some(())
     });
     sites.peers.await_members(2);
-    standby.assert_refused(
-        OLD,
-        &["rejoin", "shop"],
-        &sites.expand("{}.audit, {}.orders cannot be compared"),
-    );
-    sites.on_source(&[
-        "CREATE DATABASE {}_old",
-        "RENAME TABLE {}.orders TO {}_old.orders, {}.audit TO {}_old.audit",
-    ]);
+    let drop = "SET foreign_key_checks = 0; DROP TABLE `{}`.`audit`";
+    standby.assert_refused(OLD, &["rejoin", "shop"], &sites.expand(drop));
+    sites.on_source(&["CREATE DATABASE {}_old", drop]);
     assert!(standby.run(OLD, &["rejoin", "shop"]).contains(".late alone"));
     let saved = standby.saved("transactions.jsonl");
     assert!(

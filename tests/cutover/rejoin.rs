@@ -102,6 +102,14 @@ fn p19_rejoin_follows_a_failover_in_the_old_site() {
     sites.replicate(second, first);
     sites.run(&second, &["SET GLOBAL read_only = ON"]);
     standby.start_edited_job("shop", "{}", |text| text.replace(&one, &both), &[]);
+    let peer = &sites.peers.members[OLD];
+    let secret = std::fs::read_to_string(peer.data_dir().join("secrets/shop-source.toml")).unwrap();
+    let secret: toml::Table = secret.parse().unwrap();
+    let endpoints = format!("--for 127.0.0.1:{} --for 127.0.0.1:{}", first.port, second.port);
+    peer.run_in_shell(
+        &format!("peer secret set shop-source {endpoints}"),
+        secret["password"].as_str().unwrap(),
+    );
     standby.await_objects("shop", "as of");
     sites.set_cut(true);
     standby.run(NEW, &PROMOTE);
@@ -113,4 +121,57 @@ fn p19_rejoin_follows_a_failover_in_the_old_site() {
     let text = standby.run(OLD, &REJOIN);
     assert!(text.contains(&format!("Made 127.0.0.1:{} read-only", second.port)), "{text}");
     assert!(standby.saved("transactions.jsonl").contains("never arrived"));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p19_rejoin_compares_a_table_to_which_the_new_primary_has_added_a_column() {
+    let standby = Standby::new("deployed", ["8.0", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&[
+        "CREATE TABLE {}.parts (id INT PRIMARY KEY, order_id BIGINT, FOREIGN KEY (order_id) REFERENCES {}.orders (id))",
+        "INSERT INTO {}.orders VALUES (1, 'same'), (2, 'logged'), (3, 'third')",
+        "INSERT INTO {}.parts VALUES (1, 1)",
+    ]);
+    standby.start_job("", &[]);
+    standby.await_objects("shop", "as of");
+    sites.set_cut(true);
+    sites.on_source(&["SET sql_log_bin = 0", "UPDATE {}.orders SET item = 'unlogged' WHERE id = 2"]);
+    standby.run(NEW, &PROMOTE);
+    sites.on_site(
+        NEW,
+        &[
+            "ALTER TABLE {}.orders ADD note VARCHAR(9) NOT NULL DEFAULT '' AFTER id, ADD KEY (note)",
+            "ALTER TABLE {}.parts ADD amount INT",
+            "UPDATE {}.orders SET note = 'new' WHERE id = 3",
+        ],
+    );
+    standby.reconnect();
+    assert!(standby.run(OLD, &REJOIN).contains("Saved 1 differing row"));
+    assert!(standby.saved("rows.jsonl").contains("unlogged"));
+    sites.await_site_equal(&standby.server(NEW));
+    standby.run(OLD, &["verify", "shop-back"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn advice_for_a_table_that_cannot_be_compared_leaves_the_foreign_keys_intact() {
+    let standby = Standby::new("narrowed", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_source(&[
+        "CREATE TABLE {}.parts (id INT PRIMARY KEY, order_id BIGINT, FOREIGN KEY (order_id) REFERENCES {}.orders (id))",
+        "INSERT INTO {}.orders VALUES (1, 'first')",
+        "INSERT INTO {}.parts VALUES (1, 1)",
+    ]);
+    standby.start_job("", &[]);
+    standby.await_objects("shop", "as of");
+    sites.set_cut(true);
+    standby.run(NEW, &PROMOTE);
+    sites.on_site(NEW, &["ALTER TABLE {}.orders DROP item"]);
+    standby.reconnect();
+    let drop = "SET foreign_key_checks = 0; DROP TABLE `{}`.`orders`";
+    standby.assert_refused(OLD, &REJOIN, &sites.expand(drop));
+    sites.on_source(&[drop]);
+    assert!(standby.run(OLD, &REJOIN).contains("keep the files of the earlier runs"));
+    standby.run(OLD, &["verify", "shop-back"]);
 }

@@ -88,32 +88,53 @@ fn source_is_split_over_two_targets() {
 #[test]
 #[ignore = "needs MySQL"]
 fn mysql_5_7_is_switched_to_8_4_and_back() {
+    switch_from_mysql_5_7("root@localhost", " --wait-for-quiet");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn mysql_5_7_without_routines_of_root_is_switched_while_it_is_in_use() {
+    switch_from_mysql_5_7("app", "");
+}
+
+/// `definer` has a procedure that writes, and `flag` takes the place of `--wait-for-quiet`.
+fn switch_from_mysql_5_7(definer: &str, flag: &str) {
     let mut page = Page::between(PATH, MYSQL_5_7, MARIADB);
     let old = servers::start_series("5.7-nogtid", "old", &[]);
-    let new = servers::start_series("8.4-nogtid", "new", &[]);
+    let new = servers::start_series("8.4-nogtid", "new", &["--mysql-native-password=ON"]);
     create_shop(old);
     execute(
         old,
         &[
-            "CREATE USER app IDENTIFIED WITH sha256_password BY 'secret'",
+            "CREATE USER app IDENTIFIED BY 'secret'",
             "GRANT ALL ON shop.* TO app",
             "CREATE VIEW shop.items AS SELECT item FROM shop.orders",
             "CREATE FUNCTION shop.one() RETURNS INT DETERMINISTIC RETURN 1",
-            "CREATE DEFINER = app PROCEDURE shop.clear() DELETE FROM orders",
+            &format!("CREATE DEFINER = {definer} PROCEDURE shop.clear() DELETE FROM orders"),
             "CREATE DEFINER = app TRIGGER shop.trimmed BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.item = TRIM(NEW.item)",
+            "SET NAMES latin1",
             "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
         ],
     );
-    let machine = machine_with_peer(&[("old", old), ("new", new)]);
+    let mut machine = machine_with_peer(&[("old", old), ("new", new)]);
+    machine.substitute(" --wait-for-quiet", flag);
     for prefix in ["peer init", "peer grants", "peer submit"] {
         machine.run(&page.step(prefix));
     }
     assert_replicates(old, new);
-    for prefix in ["peer switch shop --objects --prepare", "peer switch shop"] {
+    for prefix in ["peer switch shop --objects --wait-for-quiet --prepare", "peer switch shop"] {
         machine.run(&page.step(prefix));
     }
     assert_replicates(new, old);
     await_count(new, "shop.items", 1002);
+    for server in [old, new] {
+        await_count(
+            server,
+            "information_schema.EVENTS WHERE COLLATION_CONNECTION = 'latin1_swedish_ci'",
+            1,
+        );
+    }
+    execute(old, &["SET GLOBAL read_only = ON"]);
     for step in page.into_steps() {
         machine.run(&step);
     }

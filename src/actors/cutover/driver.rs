@@ -99,7 +99,7 @@ impl Driver<'_> {
                 &format!(
                     "after {timeout_ms} ms, the tables were still being written to or were still locked by an open transaction"
                 ),
-                "no writes from applications",
+                "no writes from applications or events",
             )
         } else {
             self.fault(
@@ -166,10 +166,8 @@ impl Driver<'_> {
     /// Creates everything but the triggers, and stores the objects on the target, so that the rest needs the source no more.
     async fn migrate_objects(&mut self) -> Result<(), Diagnostic> {
         let (objects, report) = self.servers.migrate(&self.state, InstallStage::Preparation).await?;
-        if !report.obsolete.is_empty() {
-            let dropped = format_items(&report.obsolete);
-            self.note(format!("Dropped on the target, as on the source: {dropped}."))
-                .await;
+        for note in report.obsolete_notes() {
+            self.note(note).await;
         }
         self.note_created(&report).await;
         require_verified(&self.spec.name, &report)?;
@@ -572,7 +570,7 @@ impl Driver<'_> {
             CutoverPhase::Committed => {
                 self.failure = None;
                 let state = if self.state.options.wait_for_quiet {
-                    "is receiving no writes, and you must keep it that way"
+                    "is receiving no writes. Keep it that way, with SET GLOBAL read_only = ON if it serves nothing else"
                 } else {
                     "stays read-only"
                 };

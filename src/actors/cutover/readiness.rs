@@ -391,7 +391,7 @@ impl Readiness<'_> {
     /// Only `offline_mode` keeps applications from `routines`, which can write despite `read_only`. The switch uses it if the target does.
     fn check_offline_mode(&mut self, source: &ServerReply, target: &ServerReply, routines: &[ServerObject]) {
         const UNSAFE: &str =
-            "The switch uses offline_mode only with MySQL 8.0.15 or later, because it can hang an earlier server.";
+            "They may run until the switch itself. offline_mode is no alternative, because it can hang MySQL before 8.0.15.";
         let is_safe = source.survey.has_safe_offline_mode && target.survey.has_safe_offline_mode;
         let stop_applications = Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"]));
         self.cutover.uses_offline_mode = target.is_offline && is_safe;
@@ -486,7 +486,7 @@ impl Readiness<'_> {
                     names(extra)
                 ),
                 "the same tables on both sides",
-                "on the target, move these tables to another schema with RENAME TABLE",
+                "on the target, drop their foreign keys, and move these tables to another schema with RENAME TABLE",
             );
         }
     }

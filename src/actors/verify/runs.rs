@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
 use peer_cluster::placement::{Candidates, database_peers};
@@ -14,6 +15,7 @@ use peer_flow::error::FlowError;
 use peer_flow::sink::Applied;
 use peer_flow::timer::ticker;
 use peer_mysql::credentials;
+use peer_mysql::cutover::rejoin::omit_new_columns;
 use peer_mysql::error::Error;
 use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::sink::refresh_contracts;
@@ -243,6 +245,10 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     }
     if tables.is_empty() && is_finished {
         tables = unrecorded_tables(peer, spec, sink).await?;
+        if peer.record(&job.name).is_some_and(|record| Cutover::awaits_rejoin(&record)) {
+            let narrowing = omit_new_columns(peer.me().connector(), spec, &mut tables);
+            narrowing.await.map_err(|error| error.diagnostic())?;
+        }
     }
     if tables.is_empty() {
         let found = "the target has no record of the job's tables".into();

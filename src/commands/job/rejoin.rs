@@ -186,7 +186,8 @@ async fn require_both_sites(peer: &PeerHandle, record: &JobRecord, promotion: &C
     let refuse = |found: &str, fix: Action| Err(CommandError::exists(rejoin_refused(&record.name, found, fix)));
     let has_several_servers = !spec.source.standbys.is_empty() || spec.source.endpoint.group().is_some();
     if has_several_servers && OldSource::of(record).is_none() {
-        let fix = Action::job_command("status", &[]).note("Wait until it says that the old source is back.");
+        let fix = Action::job_command("status", &[])
+            .note("Wait until it says that the old source is back. The job's secret must be valid for each of its servers.");
         return refuse("no peer has found the primary of the old site yet", fix);
     }
     let mut primary = RemoteServer::new(peer, &spec, Task::Sink).at(&promotion.target);

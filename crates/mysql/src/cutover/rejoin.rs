@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use peer_replication::apply::{GroupTable, RowDisplay};
 use peer_replication::ids::{ClusterId, Incarnation, JobId};
-use peer_replication::job::JobSpec;
+use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{ObjectKind, ObjectSet};
+use peer_replication::scope::with_map;
 use peer_replication::stream::{BinlogPosition, ReaderEvent, TransactionId, TransactionSet};
 use peer_replication::text::wall_time::rfc3339;
 use peer_schema::quote;
@@ -18,7 +19,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::connector::Database;
+use crate::connector::{Connector, Database};
 use crate::error::Error;
 use crate::objects::{install, programs};
 use crate::schema::inspect;
@@ -284,8 +285,29 @@ fn log_order(position: &BinlogPosition) -> (usize, &str, u64) {
     (position.file.len(), &position.file, position.offset)
 }
 
-/// Drops the server's triggers, which would repeat what the new primary's triggers have written, and lets the failback job replace its
-/// other programs. `objects` must have been read from this server, and saved.
+/// Restricts the failback job's tables to the columns that the old source has, so that its rows can be compared after the new primary
+/// has added one. A table that cannot be restricted stays as it is, and its comparison fails.
+pub async fn omit_new_columns(connector: &Connector, failback: &JobSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
+    let mut session = Session::connect(&connector.database(failback.database(Task::Sink))).await?;
+    let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
+    let definitions = inspect::known_definitions(&mut session, &names).await?;
+    session.close().await;
+    let selector = failback.scope().selector();
+    for table in tables {
+        let Some(old) = definitions.get(&table.name) else { continue };
+        let names = table.columns.iter().map(|column| column.name.clone());
+        let new: Vec<String> = names.filter(|name| old.column(name).is_none()).collect();
+        if !new.is_empty()
+            && let Ok(restricted) = with_map(table.clone(), &selector, &new)
+        {
+            *table = restricted;
+        }
+    }
+    Ok(())
+}
+
+/// Drops the server's triggers, which would repeat what the new primary's triggers have written, and lets the failback job update its
+/// other programs and its accounts. `objects` must have been read from this server, and saved.
 pub async fn hand_over_programs(session: &mut Session, failback: &JobSpec, objects: &ObjectSet) -> Result<(), Error> {
     install::adopt(session, objects, failback.sink.meta_schema(), &failback.name).await?;
     for program in objects

@@ -19,7 +19,7 @@ const READ_SETTINGS: &str = "SET SESSION sql_mode = '' /*!80017 , print_identifi
 pub(crate) const WRITE_COLUMNS: &str = "Insert_priv, Update_priv, Delete_priv";
 
 /// The privileges with which a definer's programs run.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Definer {
     pub exists: bool,
     pub privileges: PrivilegeSet,
@@ -162,10 +162,12 @@ fn namesakes(name: &AccountName) -> String {
     )
 }
 
-/// Returns the privileges that a new account would get from the server's existing roles, and from accounts with its user name.
+/// Returns the privileges that a new account would get from the server's existing roles, and from other accounts with its user name.
 pub(crate) async fn inherited_by(session: &mut Session, account: &Account) -> Result<PrivilegeSet, Error> {
     let mut privileges = of_roles(session, account).await?;
-    privileges.union(&privileges_of(session, &namesakes(account.name())).await?);
+    let name = account.name();
+    let others = format!("{} AND host <> {}", namesakes(name), quote::text(&name.host));
+    privileges.union(&privileges_of(session, &others).await?);
     Ok(privileges)
 }
 

@@ -239,16 +239,32 @@ pub(crate) async fn remove(session: &mut Session, object: &ServerObject) -> Resu
     session.execute(sql).await.map(drop)
 }
 
-/// Enables or disables each event that exists. `ALTER EVENT` must repeat the definer, or this account would become the
-/// definer.
+/// Enables or disables each event that exists. `ALTER EVENT` gives an event the session's account and character sets, so those are first
+/// taken from the event.
 pub(crate) async fn set_events(session: &mut Session, events: &[ServerObject], enable: bool) -> Result<(), Error> {
     for event in events.iter().filter(|event| event.kind == ObjectKind::Event) {
-        if let Some(listed) = find(session, event).await? {
-            let definer = AccountName::parse(&listed.definer).quoted(session.flavor().server());
-            let status = if enable { "ENABLE" } else { "DISABLE" };
-            let sql = format!("ALTER DEFINER = {definer} EVENT {} {status}", event.quoted());
-            session.execute(sql).await?;
-        }
+        let sql = format!(
+            "SELECT DEFINER, CHARACTER_SET_CLIENT, COLLATION_CONNECTION FROM information_schema.EVENTS \
+             WHERE EVENT_SCHEMA = {} AND EVENT_NAME = {}",
+            quote::text(&event.scope),
+            quote::text(&event.name)
+        );
+        let Some((definer, charset, collation)) = session.first::<(String, String, String)>(sql).await? else {
+            continue;
+        };
+        let definer = AccountName::parse(&definer).quoted(session.flavor().server());
+        let status = if enable { "ENABLE" } else { "DISABLE" };
+        let statement = format!("ALTER DEFINER = {definer} EVENT {} {status}", event.quoted());
+        // The statement is sent as UTF-8.
+        let charset = if statement.is_ascii() { &charset } else { "utf8mb4" };
+        let context = format!(
+            "SET SESSION character_set_client = {}, collation_connection = {}",
+            quote::text(charset),
+            quote::text(&collation)
+        );
+        session.execute(context).await?;
+        let altered = session.execute(statement).await;
+        altered.and(session.execute("SET NAMES utf8mb4").await)?;
     }
     Ok(())
 }

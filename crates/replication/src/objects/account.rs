@@ -275,8 +275,17 @@ impl Account {
             let pattern = one_line(pattern);
             format!("`{pattern}` matches only that one schema, because the target has partial_revokes = ON")
         });
+        // The server applies only one row of `mysql.db`, so a later GRANT with the usual spelling would have no effect.
+        let is_escaped = |object: &&GrantObject| matches!(object, GrantObject::Schema(pattern) if pattern.contains('\\'));
+        let objects = self.privileges().granted().map(|privilege| &privilege.object);
+        let escaped = objects
+            .dedup()
+            .filter(is_escaped)
+            .filter(|_| self.is_confined && !has_partial_revokes);
+        let spellings = escaped.map(|object| format!("write {} in GRANT and REVOKE", one_line(&object.to_string())));
         let password = "without its secondary password, which cannot be copied";
         wildcards
+            .chain(spellings)
             .chain(self.has_secondary_password.then(|| password.to_owned()))
             .collect()
     }
@@ -298,6 +307,31 @@ impl Account {
         self.is_confined && self.has_same_credentials(actual) && self.verify_login(actual).is_ok()
     }
 
+    /// Says how the target's account `actual` allows more on `schemas` than this confined one; `None` if it does not.
+    pub fn excess_of(&self, actual: &Self, schemas: &[String], server: ServerVersion) -> Option<String> {
+        if self.is_barred() && !actual.is_barred() {
+            return Some("it can log in on the target, but not on the source".to_owned());
+        }
+        let held = actual.effective_privileges().confined_to(schemas).for_server(server);
+        let gained = held.gained_over(self.privileges())?;
+        Some(format!("only on the target, it has {gained}"))
+    }
+
+    /// Whether the account has no role, and no privilege outside `schemas`. `all_schemas` are those of its server.
+    pub fn is_limited_to(&self, schemas: &[String], all_schemas: &[String]) -> bool {
+        let outside = self.privileges().with_literal_schemas(all_schemas);
+        self.definition.roles.is_empty() && outside.gained_over(&self.privileges().confined_to(schemas)).is_none()
+    }
+
+    pub fn uses(&self, schemas: &[String]) -> bool {
+        self.effective_privileges().confined_to(schemas).granted().next().is_some()
+    }
+
+    /// Whether it is locked, or its password has expired.
+    pub fn is_barred(&self) -> bool {
+        self.definition.is_locked || self.definition.is_expired
+    }
+
     fn verify_login(&self, actual: &Self) -> ItemResult {
         let own = &self.definition;
         let other = &actual.definition;
@@ -313,6 +347,8 @@ impl Account {
         }
         if !self.has_same_credentials(actual) {
             remarks.push("the password hashes differ, possibly only in their salt, so test the login on the target".to_owned());
+        } else if own.options != other.options {
+            remarks.push("its options differ, as SHOW CREATE USER reveals".to_owned());
         }
         Ok(remarks.join("; "))
     }

@@ -28,4 +28,4 @@ pub use privilege::{
 pub use program::{Program, ProgramContext};
 pub use sealed::{PackedObjects, SealKey};
 pub use selection::{ObjectSelector, may_change_objects};
-pub use set::{InstallReport, InstallStage, ObjectSet};
+pub use set::{Disposal, InstallReport, InstallStage, ObjectSet};

@@ -285,10 +285,15 @@ impl Program {
         )
     }
 
-    /// Returns 64 hexadecimal digits that change with the definer, the header, the body and the context, but not with an event's state.
+    /// Returns 64 hexadecimal digits that change with the definer, the header, the body and the context, but neither with an event's
+    /// state nor with a mode that has no effect.
     pub fn digest(&self) -> String {
         let table = self.object.table.as_ref().map(|name| &name.table);
-        digest(&(&self.definer, table, &self.header, &self.body, &self.context))
+        let context = ProgramContext {
+            sql_mode: self.context.modes().filter(|mode| !REMOVED_MODES.contains(mode)).join(","),
+            ..self.context.clone()
+        };
+        digest(&(&self.definer, table, &self.header, &self.body, context))
     }
 
     #[must_use]

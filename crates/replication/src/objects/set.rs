@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Action, Side};
 use crate::job::JobSpec;
 use crate::objects::account::Account;
-use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
+use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome, format_items};
 use crate::objects::name::{AccountName, ServerObject};
 use crate::objects::privilege::PrivilegeSet;
 use crate::objects::program::Program;
@@ -23,6 +23,9 @@ pub struct ObjectSet {
     /// Triggers are in the order in which they fire.
     pub programs: Vec<Program>,
     pub accounts: Vec<Account>,
+    /// Whether all accounts that use the schemas were listed.
+    #[serde(default)]
+    pub has_all_accounts: bool,
     /// The definers whose privileges could be read. The privileges are `None` if the account does not exist.
     pub definers: Vec<(AccountName, Option<PrivilegeSet>)>,
     /// The items that could not be listed or read, each with the reason.
@@ -86,18 +89,19 @@ impl ObjectSet {
         self.confine(&ObjectSelector::new(spec));
         if !spec.keeps_accounts() {
             self.accounts.clear();
+            self.has_all_accounts = false;
         }
     }
 
-    /// Whether the source is known not to have a program of this name.
+    /// Whether the source is known not to have a program of this name, or an account of this name that uses the schemas.
     pub fn lacks(&self, item: &ItemName) -> bool {
         let may_be =
             |other: &ItemName| other == item || other.is_unlisted() && (other.kind, &other.schema) == (item.kind, &item.schema);
-        item.kind != ItemKind::Account
-            && self.schemas.contains_key(&item.schema)
-            && !self.programs.iter().any(|program| program.item() == *item)
-            && !self.unreadable.iter().any(|(other, _)| may_be(other))
-            && !self.excluded.iter().any(may_be)
+        let is_absent = match item.kind {
+            ItemKind::Account => self.has_all_accounts && !self.accounts.iter().any(|account| account.item() == *item),
+            _ => self.schemas.contains_key(&item.schema) && !self.programs.iter().any(|program| program.item() == *item),
+        };
+        is_absent && !self.unreadable.iter().any(|(other, _)| may_be(other)) && !self.excluded.iter().any(may_be)
     }
 
     /// Whether both sets have the same programs and accounts. Their counters may differ.
@@ -132,15 +136,25 @@ impl InstallStage {
     }
 }
 
+/// What becomes of an obsolete item on the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Disposal {
+    /// A program. See `InstallStage::precedes_takeover`.
+    Dropped,
+    /// An account that has privileges only on the job's schemas. The stages that create accounts lock it.
+    Locked,
+    Kept,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallReport {
     pub inventory: Inventory,
     /// The items that this run has created or replaced.
     pub created: Vec<ItemName>,
-    /// The outdated programs of the target that this run has left for a later stage to replace.
+    /// The outdated programs and accounts of the target that this run has left for a later stage to replace.
     pub outdated: Vec<ItemName>,
-    /// The programs of the target that the job has recorded, and that the source no longer has. See `InstallStage::precedes_takeover`.
-    pub obsolete: Vec<ItemName>,
+    /// The items of the target that the job has recorded, and that the source no longer has.
+    pub obsolete: Vec<(ItemName, Disposal)>,
     /// The existing accounts of the target whose password hash is not the source's.
     pub other_passwords: Vec<ItemName>,
     /// Whether an item has failed only because `log_bin_trust_function_creators` is off.
@@ -152,10 +166,34 @@ pub struct InstallReport {
 }
 
 impl InstallReport {
+    /// Lists the obsolete items with this disposal; `None` if there are none.
+    pub fn disposed(&self, disposal: Disposal) -> Option<String> {
+        let items = self.obsolete.iter().filter(|(_, own)| *own == disposal);
+        Some(format_items(items.map(|(item, _)| item))).filter(|list| !list.is_empty())
+    }
+
+    /// Says what becomes of the obsolete items, in one sentence for each disposal.
+    pub fn obsolete_notes(&self) -> Vec<String> {
+        let outcomes = [
+            (Disposal::Dropped, "dropped"),
+            (Disposal::Locked, "locked"),
+            (Disposal::Kept, "left as it is"),
+        ];
+        let note = |(disposal, outcome)| {
+            let items = self.disposed(disposal)?;
+            Some(format!(
+                "Note: the source no longer has {items}. On the target, each is {outcome}."
+            ))
+        };
+        outcomes.into_iter().filter_map(note).collect()
+    }
+
     /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges
     /// and settings that it lacks, if it can.
     pub fn refusal(&self, preparation: Option<Action>) -> Option<(String, Action)> {
-        let first = self.inventory.with_outcome(ItemOutcome::Failed).next()?;
+        // An account that has failed is often the reason why the programs of that definer have.
+        let failed = self.inventory.with_outcome(ItemOutcome::Failed);
+        let first = failed.min_by_key(|item| item.name.kind != ItemKind::Account)?;
         let fix = match preparation {
             Some(preparation) if self.lacks_privileges || self.needs_trusted_creators => preparation,
             None if self.needs_trusted_creators => {

@@ -1,8 +1,9 @@
-//! Creates and compares accounts. A new account whose grants fail is dropped again, because with only some of its statements it may be
-//! stronger than the source's. An existing account is changed in one way only: if it has the source's password hash, it gets the
-//! source's privileges on a job's schemas.
+//! Creates, compares, replaces and locks accounts (docs/algorithms/objects.md#accounts). A new account whose grants fail is dropped again,
+//! because with only some of its statements it may be stronger than the source's.
 
-use peer_replication::objects::{Account, GrantObject, InstallStage, ItemKind, ItemName, ItemResult, ObjectNeed};
+use peer_replication::objects::{
+    Account, AccountName, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemResult, ObjectNeed,
+};
 use peer_schema::printable::one_line;
 use peer_schema::quote;
 
@@ -24,10 +25,23 @@ pub(super) struct WantedAccount {
     account: Account,
     grants: Vec<(GrantObject, String)>,
     remarks: Vec<String>,
-    /// The target's account of this name, unless this run or an interrupted one has created it.
-    existing: Option<Account>,
-    /// Whether an interrupted run has already created it.
-    is_begun: bool,
+    on_target: TargetAccount,
+}
+
+/// What the target has under an account's name.
+enum TargetAccount {
+    Missing,
+    /// An interrupted run has created it.
+    Unfinished,
+    /// The job's copy of an earlier version, which is dropped and created again.
+    Outdated,
+    Existing(Box<Account>),
+}
+
+impl WantedAccount {
+    fn is_kept(&self) -> bool {
+        matches!(self.on_target, TargetAccount::Existing(_))
+    }
 }
 
 /// Checks all accounts, and then creates the new ones if the stage allows it. Returns those that are still to be completed.
@@ -45,7 +59,11 @@ pub(super) async fn create(run: &mut Installation<'_>) -> Result<Vec<WantedAccou
         }
     }
     if !creates_accounts(run) {
-        wanted.retain(|account| account.existing.is_some());
+        let outdated = wanted
+            .iter()
+            .filter(|account| matches!(account.on_target, TargetAccount::Outdated));
+        run.report.outdated.extend(outdated.map(|account| account.item.clone()));
+        wanted.retain(WantedAccount::is_kept);
     }
     let mut created = Vec::new();
     for account in wanted {
@@ -54,7 +72,7 @@ pub(super) async fn create(run: &mut Installation<'_>) -> Result<Vec<WantedAccou
             None => created.push(account),
         }
     }
-    for account in created.iter().filter(|account| account.existing.is_none()) {
+    for account in created.iter().filter(|account| !account.is_kept()) {
         // A refusal is judged in `complete`, when the programs exist.
         drop(grant(run, account).await?);
     }
@@ -75,20 +93,51 @@ async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<
         account,
         grants: Vec::new(),
         remarks: Vec::new(),
-        existing: None,
-        is_begun: false,
+        on_target: TargetAccount::Missing,
     };
-    match accounts::read(run.session, wanted.account.name()).await? {
-        Lookup::Found(actual) if run.is_unfinished(&wanted.item) && actual.has_same_credentials(&wanted.account) => {
-            wanted.is_begun = true
-        }
-        Lookup::Found(actual) => {
-            wanted.existing = Some(*actual);
-            return Ok(Ok(Some(wanted)));
-        }
+    let actual = match accounts::read(run.session, wanted.account.name()).await? {
+        Lookup::Found(actual) => actual,
         Lookup::Unreadable(reason) => return Ok(Err(format!("on the target, {reason}"))),
-        Lookup::Missing => {}
+        Lookup::Missing => return Ok(plan_creation(run, &mut wanted).await?.map(|()| Some(wanted))),
+    };
+    let is_confined = wanted.account.is_confined();
+    let is_limited = is_confined && is_limited(run, &actual).await?;
+    if run.is_unfinished(&wanted.item) && actual.has_same_credentials(&wanted.account) && (is_limited || !is_confined) {
+        wanted.on_target = TargetAccount::Unfinished;
+        return Ok(plan_creation(run, &mut wanted).await?.map(|()| Some(wanted)));
     }
+    let is_outdated = is_limited && is_own(run, &actual) && !is_copy(run, &wanted, &actual);
+    if is_outdated && plan_creation(run, &mut wanted).await?.is_ok() {
+        wanted.on_target = TargetAccount::Outdated;
+    } else {
+        wanted.on_target = TargetAccount::Existing(actual);
+    }
+    Ok(Ok(Some(wanted)))
+}
+
+/// Whether the job has created the account or found it equivalent to the source's, and nobody has changed it since.
+fn is_own(run: &Installation<'_>, actual: &Account) -> bool {
+    let record = run.records.own(&actual.item());
+    record.is_some_and(|record| record.target_digest == actual.digest())
+}
+
+fn is_copy(run: &Installation<'_>, wanted: &WantedAccount, actual: &Account) -> bool {
+    let digest = wanted.account.digest();
+    actual.digest() == digest || run.records.originals(&wanted.item, &actual.digest()).contains(&digest)
+}
+
+/// Whether nothing outside the job's schemas depends on the account.
+async fn is_limited(run: &mut Installation<'_>, actual: &Account) -> Result<bool, Error> {
+    let all_schemas = listing::user_schemas(run.session).await?;
+    Ok(actual.is_limited_to(&job_schemas(run), &all_schemas))
+}
+
+fn job_schemas(run: &Installation<'_>) -> Vec<String> {
+    run.objects.schemas.keys().cloned().collect()
+}
+
+/// Sets the grants and remarks of an account that is to be created, or returns why it cannot be.
+async fn plan_creation(run: &mut Installation<'_>, wanted: &mut WantedAccount) -> Result<Result<(), String>, Error> {
     let has_partial_revokes = accounts::has_partial_revokes(run.session).await?;
     let printed = wanted.account.create_statement(run.server);
     match printed.and_then(|_| wanted.account.grant_statements(run.server, has_partial_revokes)) {
@@ -104,7 +153,7 @@ async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<
         run.report.lacks_privileges = true;
         return Ok(Err(format!("the target's account lacks {lacking}")));
     }
-    Ok(Ok(Some(wanted)))
+    Ok(Ok(()))
 }
 
 /// Returns why a new account would not work on the target, or would be stronger than the user expects.
@@ -114,16 +163,19 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
         return Ok(Some(reason.to_owned()));
     }
     for plugin in account.plugins() {
-        let is_active = format!(
-            "SELECT 1 FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_NAME = {}",
+        let sql = format!(
+            "SELECT PLUGIN_STATUS FROM information_schema.PLUGINS WHERE PLUGIN_NAME = {}",
             quote::text(plugin)
         );
-        if !run.session.exists(is_active).await? {
-            return Ok(Some(format!(
-                "the target lacks its authentication plugin {}; create the account there with its grants and another plugin",
-                one_line(plugin)
-            )));
-        }
+        let plugin = one_line(plugin);
+        let remedy = match run.session.first::<String>(sql).await?.as_deref() {
+            Some("ACTIVE") => continue,
+            Some(_) => format!("restart the target with {plugin} = ON, or "),
+            None => String::new(),
+        };
+        return Ok(Some(format!(
+            "the target lacks its authentication plugin {plugin}; {remedy}create the account there with its grants and another plugin"
+        )));
     }
     let mut on_source = account.role_privileges.clone();
     on_source.union(&account.namesake_privileges);
@@ -134,7 +186,7 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
         )));
     }
     // The source chooses what it says about its own accounts, so that excuses nothing outside the job's schemas.
-    let schemas: Vec<String> = run.objects.schemas.keys().cloned().collect();
+    let schemas = job_schemas(run);
     let literal = inherited.with_literal_schemas(&listing::user_schemas(run.session).await?);
     let outside = literal.gained_over(&inherited.confined_to(&schemas));
     if let Some(gained) = outside.filter(|_| account.is_confined() && !run.plan.allows_stronger_definers) {
@@ -156,8 +208,15 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
 
 /// Returns why the server refused, if it did.
 async fn create_one(run: &mut Installation<'_>, wanted: &WantedAccount) -> Result<Option<String>, Error> {
-    if wanted.existing.is_some() || wanted.is_begun {
-        return Ok(None);
+    match wanted.on_target {
+        TargetAccount::Existing(_) | TargetAccount::Unfinished => return Ok(None),
+        TargetAccount::Missing => {}
+        TargetAccount::Outdated => {
+            let sql = wanted.account.drop_statement(run.server);
+            if let Err(error) = run.session.execute(&sql).await {
+                return refusal(run, error, &sql).map(Some);
+            }
+        }
     }
     run.record(&wanted.item, wanted.account.digest(), String::new()).await?;
     let Ok((sql, shown)) = wanted.account.create_statement(run.server) else {
@@ -211,16 +270,9 @@ fn refusal(run: &mut Installation<'_>, error: Error, statement: &str) -> Result<
 pub(super) async fn complete(run: &mut Installation<'_>, accounts: Vec<WantedAccount>) -> Result<(), Error> {
     let mut created = Vec::new();
     for mut wanted in accounts {
-        let Some(actual) = wanted.existing.take() else {
-            created.push(wanted);
-            continue;
-        };
-        if !wanted.account.has_same_credentials(&actual) {
-            run.report.other_passwords.push(wanted.item.clone());
-        }
-        match compare(run, &wanted, &actual) {
-            Err(_) if wanted.account.can_complete(&actual) => add_privileges(run, wanted).await?,
-            result => run.report.inventory.record(&wanted.item, result),
+        match std::mem::replace(&mut wanted.on_target, TargetAccount::Missing) {
+            TargetAccount::Existing(actual) => compare(run, wanted, &actual).await?,
+            _ => created.push(wanted),
         }
     }
     // A role that is dropped is taken from the accounts that have it, so the others are granted again until none fails.
@@ -288,23 +340,80 @@ fn creates_accounts(run: &Installation<'_>) -> bool {
     matches!(run.plan.stage, InstallStage::Preparation | InstallStage::Takeover)
 }
 
-fn compare(run: &Installation<'_>, wanted: &WantedAccount, actual: &Account) -> ItemResult {
-    let digest = wanted.account.digest();
-    if actual.digest() == digest || run.records.originals(&wanted.item, &actual.digest()).contains(&digest) {
-        return Ok(String::new());
+async fn compare(run: &mut Installation<'_>, wanted: WantedAccount, actual: &Account) -> Result<(), Error> {
+    if !wanted.account.has_same_credentials(actual) {
+        run.report.other_passwords.push(wanted.item.clone());
     }
-    if !wanted.account.is_confined() {
+    let result = if is_copy(run, &wanted, actual) {
+        Ok(String::new())
+    } else {
+        verify_substitute(run, &wanted.account, actual)
+    };
+    match &result {
+        Err(_) if wanted.account.can_complete(actual) && !is_restricted_since(run, &wanted.account, actual) => {
+            return add_privileges(run, wanted).await;
+        }
+        // From now on, the job follows the source's changes to this account.
+        Ok(remark) if remark.is_empty() && wanted.account.is_confined() => {
+            run.record(&wanted.item, wanted.account.digest(), actual.digest()).await?;
+        }
+        _ => {}
+    }
+    run.report.inventory.record(&wanted.item, result);
+    Ok(())
+}
+
+/// Whether the source has taken something from an account that was the same on both servers.
+fn is_restricted_since(run: &Installation<'_>, wanted: &Account, actual: &Account) -> bool {
+    is_own(run, actual) && wanted.excess_of(actual, &job_schemas(run), run.server).is_some()
+}
+
+fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account) -> ItemResult {
+    if !wanted.is_confined() {
         let reason = "the target has this account with another password, other options or other privileges; to copy the source's, \
             drop the account on the target first";
         return Err(reason.to_owned());
     }
+    let excess = wanted.excess_of(actual, &job_schemas(run), run.server);
+    if let Some(excess) = excess.as_ref().filter(|_| is_own(run, actual)) {
+        return Err(format!("{excess}; repeat the source's change on the target"));
+    }
     let is_pending = |kind, schema: &str, name: &str| run.report.inventory.is_pending(&ItemName::new(kind, schema, name));
-    wanted.account.verify_substitute(actual, |object| match object {
+    let remark = wanted.verify_substitute(actual, |object| match object {
         GrantObject::Table(schema, name) => !is_pending(ItemKind::View, schema, name),
         GrantObject::Function(schema, name) => !is_pending(ItemKind::Function, schema, name),
         GrantObject::Procedure(schema, name) => !is_pending(ItemKind::Procedure, schema, name),
         _ => true,
-    })
+    })?;
+    let remarks = excess.into_iter().chain([remark]).filter(|remark| !remark.is_empty());
+    Ok(remarks.collect::<Vec<_>>().join("; "))
+}
+
+/// Finds the job's accounts that no longer use its schemas on the source, and locks those that have no other use on the target.
+pub(super) async fn lock_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
+    let mut items = run.records.own_items();
+    items.retain(|item| item.kind == ItemKind::Account && run.plan.is_permitted && run.objects.lacks(item));
+    for item in items {
+        let name = AccountName::parse(&item.name);
+        let actual = match accounts::read(run.session, &name).await {
+            Ok(Lookup::Found(actual)) if !actual.is_barred() && actual.uses(&job_schemas(run)) => actual,
+            Err(error) if !error.is_missing_privilege() => return Err(error),
+            _ => continue,
+        };
+        let mut disposal = Disposal::Kept;
+        if is_own(run, &actual) && is_limited(run, &actual).await? {
+            disposal = Disposal::Locked;
+        }
+        if disposal == Disposal::Locked && creates_accounts(run) {
+            let sql = format!("ALTER USER {} ACCOUNT LOCK", name.quoted(run.server));
+            run.session.execute(sql).await?;
+            if let Lookup::Found(locked) = accounts::read(run.session, &name).await? {
+                run.record(&item, locked.digest(), locked.digest()).await?;
+            }
+        }
+        run.report.obsolete.push((item, disposal));
+    }
+    Ok(())
 }
 
 async fn discard(run: &mut Installation<'_>, wanted: &WantedAccount, mut reason: String) -> Result<(), Error> {

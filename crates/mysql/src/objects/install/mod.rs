@@ -14,6 +14,7 @@ use peer_schema::definition::ServerVersion;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::object_store::{ObjectRecord, ObjectRecords};
+use crate::objects::programs::Lookup;
 use crate::session::Session;
 use crate::sink::ownership::Meta;
 
@@ -71,10 +72,11 @@ pub async fn install(session: &mut Session, objects: &ObjectSet, plan: InstallPl
     let accounts = accounts::create(&mut run).await?;
     programs::install(&mut run).await?;
     accounts::complete(&mut run, accounts).await?;
+    accounts::lock_obsolete(&mut run).await?;
     Ok(run.report)
 }
 
-/// Records these programs of the session's own server as a job's, which may then replace or drop them.
+/// Records these programs and accounts of the session's own server as a job's, which then makes them follow its source.
 pub(crate) async fn adopt(session: &mut Session, objects: &ObjectSet, meta_schema: &str, job: &JobName) -> Result<(), Error> {
     Meta::new(meta_schema).ensure(session).await?;
     let mut records = ObjectRecords::read(session, meta_schema, Some(job)).await?;
@@ -84,6 +86,15 @@ pub(crate) async fn adopt(session: &mut Session, objects: &ObjectSet, meta_schem
             target_digest: program.digest(),
         };
         records.save(session, &program.item(), record).await?;
+    }
+    for confined in &objects.accounts {
+        if let Lookup::Found(actual) = super::accounts::read(session, confined.name()).await? {
+            let record = ObjectRecord {
+                source_digest: confined.digest(),
+                target_digest: actual.digest(),
+            };
+            records.save(session, &confined.item(), record).await?;
+        }
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use peer_replication::objects::{
-    AccountName, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed, Privilege, Program,
+    AccountName, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed, Privilege, Program,
 };
 use peer_schema::quote;
 
@@ -169,7 +169,8 @@ impl ProgramInstaller<'_, '_> {
                 self.run.records.forget(self.run.session, &item).await?;
             }
             if is_obsolete {
-                self.run.report.obsolete.push(item);
+                let disposal = if drops { Disposal::Dropped } else { Disposal::Kept };
+                self.run.report.obsolete.push((item, disposal));
             }
         }
         Ok(lock_timeout)
@@ -242,6 +243,10 @@ impl ProgramInstaller<'_, '_> {
     }
 
     async fn definer(&mut self, name: &AccountName) -> Result<Option<Definer>, Error> {
+        // A takeover replaces such an account before it creates any program.
+        if self.run.report.outdated.contains(&ItemName::account(name)) {
+            return Ok(Some(Definer::default()));
+        }
         if self.run.plan.is_permitted && !self.definers.contains_key(name) {
             let found = accounts::definer(self.run.session, name).await?;
             self.definers.insert(name.clone(), found);
