@@ -10,7 +10,9 @@ use peer_replication::check::JobGrants;
 use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ItemOutcome, ObjectSet, SealKey, format_items};
+use peer_replication::objects::{
+    AccountName, DefinerLimit, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey, format_items,
+};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
 use peer_schema::printable::one_line;
@@ -129,6 +131,13 @@ impl Promotion<'_> {
         let (position, state) = self.read_progress().await?;
         let objects = self.objects(&state).await?;
         let report = self.install(&objects, InstallStage::Check).await?;
+        if let Some(pattern) = ItemFilter::excluding(&self.command.exclude)
+            .unmatched(&report.inventory)
+            .first()
+        {
+            let found = format!("the pattern `{}` matches nothing that the promotion needs", one_line(pattern));
+            return Err(promotion_refused(&self.spec.name, found, "correct --exclude"));
+        }
         self.require_complete(&report)?;
         let accounts = objects.accounts.iter().map(|account| account.item());
         let accounts = accounts.filter(|item| report.inventory.is_pending(item));
@@ -148,6 +157,12 @@ impl Promotion<'_> {
             self.log.add(format!("To be replaced: {}.", format_items(&report.outdated)));
         }
         self.log.extend(report.obsolete_notes());
+        let is_application = |item: &&ItemName| AccountName::parse(&item.name).user != self.spec.source.endpoint.user;
+        let uncarried = format_items(objects.uncarried_users().filter(is_application));
+        if !uncarried.is_empty() {
+            self.log
+                .add(format!("Note: administrators and roles are not copied: {uncarried}."));
+        }
         if !state.runs_events && !objects.enabled_events().is_empty() {
             self.log
                 .add("Note: event_scheduler is off on the target, so the events will not run until you turn it on.");
@@ -250,18 +265,13 @@ impl Promotion<'_> {
         };
         objects.confine_to_standby(self.spec);
         objects.unreadable.extend(state.obstacles());
-        let filter = ItemFilter::excluding(&self.command.exclude);
-        if let Some(pattern) = filter.unmatched(&objects.inventory()).first() {
-            let found = format!("the pattern `{}` matches nothing that the promotion needs", one_line(pattern));
-            return Err(promotion_refused(job, found, "correct --exclude"));
-        }
-        objects.exclude(&filter);
+        objects.exclude(&self.command.exclude);
         Ok(objects)
     }
 
     async fn install(&mut self, objects: &ObjectSet, stage: InstallStage) -> Result<InstallReport, Diagnostic> {
-        let allows_stronger = self.command.allow_stronger_definers;
-        install_objects(&mut self.target, &self.plan.job, objects, stage, allows_stronger).await
+        let limit = DefinerLimit::JobSchemas.lifted_if(self.command.allow_stronger_definers);
+        install_objects(&mut self.target, &self.plan.job, objects, stage, limit).await
     }
 
     fn require_complete(&self, report: &InstallReport) -> Result<(), Diagnostic> {

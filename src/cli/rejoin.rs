@@ -12,7 +12,7 @@ use peer_mysql::cutover::takeover::{ServerAccess, read_objects};
 use peer_replication::check::JobGrants;
 use peer_replication::cutover::failback::failback;
 use peer_replication::cutover::{CutoverParams, ServerCommand};
-use peer_replication::diagnostic::{Action, Diagnostic, Side};
+use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::job::database::format_address;
 use peer_replication::job::{JobSpec, StartPoint, Task};
 use peer_replication::objects::{ObjectKind, ObjectSet};
@@ -48,6 +48,8 @@ struct Return<'a> {
     plan: RejoinView,
     log: StepLog,
     files: Vec<PathBuf>,
+    /// Whether the old source is known to allow a switch only while the applications are stopped.
+    needs_quiet: bool,
 }
 
 pub(super) fn run(command: &Rejoin, peer: &PeerFlags, is_json: bool) -> Result<u8, CommandError> {
@@ -61,6 +63,7 @@ pub(super) fn run(command: &Rejoin, peer: &PeerFlags, is_json: bool) -> Result<u
         runtime: command_runtime()?,
         log: StepLog::new(is_json),
         files: Vec::new(),
+        needs_quiet: false,
     };
     let position = match run.plan.rejoined_at.clone() {
         Some(position) => position,
@@ -83,10 +86,12 @@ pub(super) fn run(command: &Rejoin, peer: &PeerFlags, is_json: bool) -> Result<u
         result: SubmitResult::Unchanged,
         ..SubmitView::default()
     };
+    let quiet = if run.needs_quiet { " --wait-for-quiet" } else { "" };
+    let switch = format!("peer switch {back}{quiet}");
     watch::follow(&client, &submitted, FOLLOW_TIMEOUT, false, |_| {
         Ok(format!(
-            "The old source follows the new primary. To return the applications, run `peer switch {back} --prepare=source` in the other \
-             site, and then `peer switch {back} --prepare=target` and `peer switch {back}` here."
+            "The old source follows the new primary. To return the applications, run `{switch} --prepare=source` in the other site, and \
+             then `{switch} --prepare=target` and `{switch}` here."
         ))
     })
 }
@@ -109,7 +114,12 @@ impl Return<'_> {
                 .add("Note: keep the files of the earlier runs too. They may have what this run no longer finds.");
         }
         let draft = export::create_draft(&transactions).map_err(|error| export::unwritable(&transactions, &error))?;
-        let ClosedSource { objects, tables, note } = self
+        let ClosedSource {
+            objects,
+            tables,
+            note,
+            needs_quiet,
+        } = self
             .runtime
             .block_on(close(&mut source, self.spec, &self.plan))
             .map_err(CommandError::failed)?;
@@ -119,6 +129,7 @@ impl Return<'_> {
             format_address(host, *port)
         ));
         self.log.extend(note);
+        self.needs_quiet = needs_quiet;
         self.require_no_prepared_transaction(&source)?;
         let saved = self.save_transactions(&source, draft, transactions)?;
         self.save_programs(&objects)?;
@@ -127,7 +138,7 @@ impl Return<'_> {
             .add("Granted the job's account the privileges to write to it, dropped its triggers and disabled its events.");
         self.log.extend(source.allow_secret(peer, &[SecretUse::Write]));
         self.client.run(&with_step(self.command, RejoinStep::Begin))?;
-        self.save_rows(&saved, &tables)?;
+        self.save_rows(&tables)?;
         // An account that `read_only` does not stop may have written in the meantime.
         let mut discarded = std::io::sink();
         let later = save_transactions(source.database(), self.spec, &saved.end, &mut discarded);
@@ -193,11 +204,11 @@ impl Return<'_> {
         if objects.programs.is_empty() {
             return Ok(());
         }
-        let path = self.unused_path("programs.sql");
+        let path = self.unused_path("programs.jsonl");
         let write = || {
             let mut draft = export::create_draft(&path)?;
             for program in &objects.programs {
-                writeln!(draft, "{}", program.script(objects.server))?;
+                writeln!(draft, "{}", serde_json::to_string(&program.saved(objects.server))?)?;
             }
             export::publish(draft, &path)
         };
@@ -209,7 +220,7 @@ impl Return<'_> {
     }
 
     /// Saves the old source's version of every row that the failback job would change or delete. Only this finds unlogged writes.
-    fn save_rows(&mut self, saved: &SavedTransactions, tables: &[TableName]) -> Result<(), CommandError> {
+    fn save_rows(&mut self, tables: &[TableName]) -> Result<(), CommandError> {
         let path = self.unused_path("rows.jsonl");
         let verify = Verify {
             job: self.plan.failback.clone(),
@@ -226,7 +237,7 @@ impl Return<'_> {
         ));
         let unread = export::unread_rows(&path).map_err(|error| export::unwritable(&path, &error))?;
         self.files.push(path);
-        let unsaved = unsaved_tables(&report, &unread, saved, tables);
+        let unsaved = unsaved_tables(&report, &unread, tables);
         if unsaved.is_empty() {
             let names = tables.iter().map(ToString::to_string);
             let own: Vec<String> = names
@@ -247,8 +258,9 @@ impl Return<'_> {
         );
         // A table that is only renamed would keep its foreign keys to the job's tables, and theirs to it.
         let tables = unsaved.iter().map(|table| quote::table(table)).join(", ");
-        let drop = Action::sql(format!("SET foreign_key_checks = 0; DROP TABLE {tables}")).on(Side::Source);
-        let fix = Action::manual("save these tables of the old source, as with mysqldump").then(drop);
+        let drop = Action::sql(format!("SET foreign_key_checks = 0; DROP TABLE {tables}"));
+        let address = format_address(&self.plan.source.0, self.plan.source.1);
+        let fix = Action::manual(format!("on the old source {address}, save these tables, as with mysqldump")).then(drop);
         Err(self.refusal(
             &found,
             fix.then(Action::rerun(&[])).note("The failback job then copies them again."),
@@ -275,15 +287,9 @@ impl Return<'_> {
 }
 
 /// Returns the tables of which the old source may have values that are in neither file.
-fn unsaved_tables<'a>(
-    report: &VerifyReport,
-    unread: &[String],
-    saved: &SavedTransactions,
-    existing: &'a [TableName],
-) -> Vec<&'a TableName> {
+fn unsaved_tables<'a>(report: &VerifyReport, unread: &[String], existing: &'a [TableName]) -> Vec<&'a TableName> {
     let unsaved = report.tables.iter().filter(|table| {
-        let is_compared = table.is_complete() && !table.has_extra_columns && !unread.contains(&table.source);
-        !is_compared || saved.gap.is_some() && !table.definition_differences.is_empty()
+        !table.is_complete() || table.has_extra_columns || table.has_retyped_columns || unread.contains(&table.source)
     });
     unsaved
         .filter_map(|table| existing.iter().find(|name| name.to_string() == table.target))
@@ -295,6 +301,7 @@ struct ClosedSource {
     tables: Vec<TableName>,
     /// What the operator must know about routines that can write despite `read_only`; `None` if there are none.
     note: Option<String>,
+    needs_quiet: bool,
 }
 
 /// Closes the old source to applications.
@@ -347,6 +354,7 @@ async fn close(source: &mut Administrator<'_>, spec: &JobSpec, plan: &RejoinView
     };
     source.run(&ServerCommand::Rejoin(terms)).await?;
     Ok(ClosedSource {
+        needs_quiet: survey.limited_flavor.is_some() || has_unfenced_routines && !survey.has_safe_offline_mode,
         objects,
         tables: survey.tables,
         note: has_unfenced_routines.then(|| note.to_owned()),

@@ -3,6 +3,7 @@
 use mysql_async::prelude::Queryable;
 
 use super::standby::{NEW, OLD, PROMOTE, Standby};
+use crate::support::servers;
 
 /// Returns each user's lock, whether it may delete, and its password hash.
 fn accounts(standby: &Standby, site: usize, users: &str) -> Vec<String> {
@@ -29,6 +30,7 @@ fn second_takeover_follows_the_changes_to_accounts() {
         let create = format!("CREATE USER {user} IDENTIFIED BY 'first'");
         sites.on_source(&[&create, &format!("GRANT SELECT ON {{}}.* TO {user}")]);
     }
+    sites.on_source(&["ALTER USER late PASSWORD EXPIRE"]);
     sites.on_source(&["CREATE DEFINER = app TRIGGER {}.audited AFTER INSERT ON {}.orders FOR EACH ROW DO 1"]);
     standby.start_job("accounts = true\n", &[]);
     standby.await_objects("shop", "5 accounts");
@@ -55,9 +57,10 @@ fn second_takeover_follows_the_changes_to_accounts() {
     standby.await_objects("shop", "stored for a takeover: 1 trigger, 4 accounts");
     sites.set_cut(true);
     let text = standby.run(NEW, &PROMOTE);
-    assert!(text.contains("no longer has account late@%"), "{text}");
+    assert!(text.contains("locked by the takeover: account late@%"), "{text}");
     assert_eq!(accounts(&standby, NEW, USERS), accounts(&standby, OLD, USERS));
     assert!(is_locked(&standby, NEW, "late"));
+    assert_eq!(accounts(&standby, NEW, "'late'"), [""; 0]);
 }
 
 #[test]
@@ -66,26 +69,94 @@ fn p15_account_with_other_uses_on_the_target_is_reported_instead_of_replaced() {
     let standby = Standby::new("shared", ["8.0", "8.0"]);
     let sites = &standby.sites;
     for site in [OLD, NEW] {
-        for user in ["monitor", "gone"] {
+        for user in ["monitor", "gone", "kept", "rotated"] {
             let create = format!("CREATE USER {user} IDENTIFIED WITH mysql_native_password BY 'same'");
             let grants = format!("GRANT SELECT, DELETE ON {{}}.* TO {user}; GRANT PROCESS ON *.* TO {user}");
             sites.on_site(site, &[&create, &grants]);
         }
     }
+    sites.on_source(&["CREATE DEFINER = root@localhost VIEW {}.by_root AS SELECT 1 AS c"]);
     standby.start_job("accounts = true\n", &["--objects"]);
-    standby.await_objects("shop", "on the target: 2 accounts");
-    sites.on_source(&["DROP USER gone", "REVOKE DELETE ON {}.* FROM monitor"]);
-    standby.await_status(NEW, "shop", "the difference is reported", |status| {
-        status["takeover_obstacle"]
-            .to_string()
-            .contains("only on the target, it has DELETE")
+    standby.await_objects("shop", "on the target: 1 view, 5 accounts");
+    let changes = [
+        "DROP USER gone",
+        "REVOKE DELETE ON {}.* FROM monitor",
+        "ALTER USER rotated IDENTIFIED BY 'second'",
+    ];
+    sites.on_source(&["DROP VIEW {}.by_root", "DROP USER kept"]);
+    sites.on_source(&changes);
+    let status = standby.await_status(NEW, "shop", "every difference is reported", |status| {
+        let obstacle = status["takeover_obstacle"].to_string();
+        ["gone@%, account kept@%", "it has DELETE", "another password hash"]
+            .iter()
+            .all(|words| obstacle.contains(words))
     });
-    standby.await_objects("shop", "only on the target: account gone@%");
+    assert!(!status["takeover_obstacle"].to_string().contains("root"), "{status:#}");
     sites.set_cut(true);
     standby.assert_refused(NEW, &PROMOTE, "repeat the source's change on the target");
-    sites.on_site(NEW, &["REVOKE DELETE ON {}.* FROM monitor"]);
-    standby.run(NEW, &PROMOTE);
-    let kept =
-        "SELECT COUNT(*) FROM mysql.user WHERE user IN ('monitor', 'gone') AND Process_priv = 'Y' AND account_locked = 'N'";
-    assert_eq!(sites.site_text(NEW, kept), "2");
+    sites.on_site(NEW, &changes);
+    standby.assert_refused(NEW, &PROMOTE, "--exclude 'account:kept@%'");
+    standby.run(NEW, &[&PROMOTE[..], &["--exclude", "account:kept@%"]].concat());
+    let intact = "SELECT COUNT(*) FROM mysql.user WHERE user <> 'root' AND Process_priv = 'Y' AND account_locked = 'N'";
+    assert_eq!(sites.site_text(NEW, intact), "3");
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn account_that_skip_name_resolve_disables_does_not_keep_objects_from_being_stored() {
+    let standby = Standby::new("resolve", ["mariadb-11", "mariadb-11"]);
+    for (site, name) in [(OLD, "old"), (NEW, "new")] {
+        standby.sites.on_site(site, &["CREATE USER root@'db.example'"]);
+        servers::stop(name);
+        servers::start_again(name, &["--skip-name-resolve"]);
+    }
+    standby
+        .sites
+        .on_source(&["CREATE DEFINER = root@localhost VIEW {}.by_root AS SELECT 1 AS c"]);
+    standby.start_job("accounts = true\n", &[]);
+    standby.await_objects("shop", "1 view");
+    standby.run(NEW, &["promote", "shop", "--check", "--allow-stronger-definers"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_source_gains_nothing_outside_the_schemas_from_a_promotion_without_consent() {
+    let standby = Standby::new("hostile", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    sites.on_site(NEW, &["CREATE USER dba", "GRANT ALL ON *.* TO dba"]);
+    sites.on_source(&[
+        "CREATE USER dba@'127.0.0.1' IDENTIFIED BY 'other'",
+        "GRANT SELECT ON {}.* TO dba@'127.0.0.1'",
+        "CREATE DEFINER = root@localhost EVENT {}.climb ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO GRANT ALL ON *.* TO app",
+    ]);
+    standby.start_job("accounts = true\n", &[]);
+    standby.await_objects("shop", "may need --allow-stronger-definers");
+    sites.set_cut(true);
+    let text = standby.try_run(NEW, &PROMOTE).unwrap_err();
+    for words in [
+        "root@localhost has privileges outside the job's schemas",
+        "keep an administrator of the target from",
+    ] {
+        assert!(text.contains(words), "{text}");
+    }
+    standby.run(
+        NEW,
+        &[&PROMOTE[..], &["--exclude", "event:*", "--exclude", "account:dba@*"]].concat(),
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn account_that_is_locked_or_stricter_on_the_source_gains_no_privilege_on_the_target() {
+    let standby = Standby::new("stricter", ["8.0", "8.0"]);
+    let sites = &standby.sites;
+    for (user, clause) in [("fired", "ACCOUNT LOCK"), ("secure", "REQUIRE SSL")] {
+        let create = format!("CREATE USER {user} IDENTIFIED WITH mysql_native_password BY 'same'");
+        sites.on_site(NEW, &[&create]);
+        sites.on_source(&[&format!("{create} {clause}"), &format!("GRANT DELETE ON {{}}.* TO {user}")]);
+    }
+    standby.start_job("accounts = true\n", &[]);
+    standby.await_objects("shop", "3 accounts");
+    sites.set_cut(true);
+    standby.assert_refused(NEW, &PROMOTE, "account fired@%, account secure@%");
 }

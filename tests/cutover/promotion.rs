@@ -291,7 +291,7 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
             .all(|text| saved.contains(text)),
         "{saved}"
     );
-    assert!(standby.saved("programs.sql").contains("TRIGGER `audited`"));
+    assert!(standby.saved("programs.jsonl").contains("TRIGGER `audited`"));
     as_application(&standby, NEW, "CALL {}.place('second')");
     standby.await_text(OLD, "SELECT GROUP_CONCAT(item ORDER BY item) FROM {}.items", "first,second");
     assert_eq!(sites.site_text(OLD, "SELECT COUNT(note) FROM {}.orders"), "0");

@@ -143,6 +143,7 @@ fn p19_rejoin_compares_a_table_to_which_the_new_primary_has_added_a_column() {
         &[
             "ALTER TABLE {}.orders ADD note VARCHAR(9) NOT NULL DEFAULT '' AFTER id, ADD KEY (note)",
             "ALTER TABLE {}.parts ADD amount INT",
+            "ALTER TABLE {}.orders MODIFY item VARCHAR(80)",
             "UPDATE {}.orders SET note = 'new' WHERE id = 3",
         ],
     );
@@ -174,4 +175,28 @@ fn advice_for_a_table_that_cannot_be_compared_leaves_the_foreign_keys_intact() {
     sites.on_source(&[drop]);
     assert!(standby.run(OLD, &REJOIN).contains("keep the files of the earlier runs"));
     standby.run(OLD, &["verify", "shop-back"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p19_rejoin_refuses_values_that_a_converted_column_cannot_represent() {
+    const CHANGES: [(&str, &str, &str); 3] = [
+        ("a", "INT", "INT AS (id + 1) STORED"),
+        ("b", "DATETIME(6)", "DATETIME"),
+        ("c", "CHAR(9) CHARSET utf8mb4", "CHAR(9) CHARSET latin1"),
+    ];
+    let standby = Standby::new("retyped", ["8.4", "8.4"]);
+    let sites = &standby.sites;
+    for (table, before, _) in CHANGES {
+        sites.on_source(&[&format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v {before})")]);
+    }
+    standby.start_job("", &[]);
+    standby.await_objects("shop", "as of");
+    sites.set_cut(true);
+    standby.run(NEW, &PROMOTE);
+    for (table, _, after) in CHANGES {
+        sites.on_site(NEW, &[&format!("ALTER TABLE {{}}.{table} MODIFY v {after}")]);
+    }
+    standby.reconnect();
+    standby.assert_refused(OLD, &REJOIN, &sites.expand("{}.a, {}.b, {}.c cannot be compared"));
 }

@@ -91,8 +91,7 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
     };
     let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_failback": false, "uses_offline_mode": false, "events": [] });
     let id = json!(peer_replication::ids::JobId::new(job.clone(), Incarnation(1)));
-    let install =
-        |stage| json!({ "InstallObjects": { "job": id, "objects": "", "stage": stage, "allows_stronger_definers": true } });
+    let install = |stage| json!({ "InstallObjects": { "job": id, "objects": "", "stage": stage, "definer_limit": "Unlimited" } });
     let requests = [
         order(json!({ "Hold": terms })),
         order(json!({ "Demote": terms })),

@@ -177,7 +177,9 @@ impl Driver<'_> {
         let key = store_objects(&mut self.servers.target, &job, &objects, &self.peer.new_id(), &kept).await?;
         self.state.objects_key = Some(key);
         for remark in report.inventory.details(ItemOutcome::Verified) {
-            self.note(remark).await;
+            if !self.state.steps.contains(&remark) {
+                self.note(remark).await;
+            }
         }
         let verified = report.inventory.summary(ItemOutcome::Verified);
         if !verified.is_empty() {
@@ -458,11 +460,11 @@ impl Driver<'_> {
         let Some(key) = self.state.objects_key.clone().filter(|_| !is_open) else {
             return Ok(());
         };
-        let allows_stronger = self.state.options.allow_stronger_definers;
+        let limit = self.state.options.definer_limit();
         let target = &mut self.servers.target;
         let failures = match load_objects(target, &id, &key).await {
             Ok(objects) => {
-                let report = install_objects(target, &id, &objects, InstallStage::Takeover, allows_stronger).await?;
+                let report = install_objects(target, &id, &objects, InstallStage::Takeover, limit).await?;
                 self.note_created(&report).await;
                 report.inventory.failures()
             }
@@ -586,6 +588,9 @@ impl Driver<'_> {
             _ if self.failure.is_some() => "The switch ended with an error.".to_owned(),
             _ if self.state.options.no_failback => {
                 format!("Job {} is stopped, and no failback job was submitted.", self.spec.name)
+            }
+            _ if self.state.options.wait_for_quiet => {
+                format!("The failback job is streaming. To switch back, run `peer switch {back} --wait-for-quiet`.")
             }
             _ => format!("The failback job is streaming. To switch back, run `peer switch {back}`."),
         };

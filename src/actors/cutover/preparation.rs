@@ -7,7 +7,7 @@ use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{InstallReport, InstallStage, ItemFilter, ObjectSet};
+use peer_replication::objects::{InstallReport, InstallStage, ObjectSet};
 use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
 
 use crate::actors::handle::PeerHandle;
@@ -39,16 +39,9 @@ impl<'a> ServerPair<'a> {
         stage: InstallStage,
     ) -> Result<(ObjectSet, InstallReport), Diagnostic> {
         let (mut objects, _) = read_objects(&mut self.source, cutover.has_accounts).await?;
-        objects.exclude(&ItemFilter::excluding(&cutover.options.exclude));
+        objects.exclude(&cutover.options.exclude);
         let job = JobId::new(self.spec.name.clone(), cutover.incarnation);
-        let installed = install_objects(
-            &mut self.target,
-            &job,
-            &objects,
-            stage,
-            cutover.options.allow_stronger_definers,
-        )
-        .await;
+        let installed = install_objects(&mut self.target, &job, &objects, stage, cutover.options.definer_limit()).await;
         let report = installed.map_err(|fault| match fault.code {
             ErrorCode::LockConflict => switch_refused(
                 &self.spec.name,

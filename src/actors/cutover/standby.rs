@@ -13,7 +13,7 @@ use peer_replication::cutover::ServerReply;
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{Disposal, InstallReport, InstallStage, ItemOutcome, ObjectSet, SealKey, format_items};
+use peer_replication::objects::{DefinerLimit, Disposal, InstallReport, InstallStage, ObjectSet, SealKey, format_items};
 use peer_replication::stream::TransactionSet;
 use peer_schema::printable::shortened;
 use tokio::time::{Instant, sleep, timeout};
@@ -222,7 +222,14 @@ impl ObjectKeeper<'_> {
             return Ok(false);
         }
         let mut target = RemoteServer::new(self.peer, self.spec, Task::Sink);
-        let installed = install_objects(&mut target, self.job, objects, InstallStage::Standby, false).await?;
+        let installed = install_objects(
+            &mut target,
+            self.job,
+            objects,
+            InstallStage::Standby,
+            DefinerLimit::AsOnSource,
+        )
+        .await?;
         for item in &installed.created {
             info!(job = %self.job, object = %item, "created an object on the target");
         }
@@ -259,8 +266,8 @@ impl ObjectKeeper<'_> {
 
 fn caveats(objects: &ObjectSet, installed: &InstallReport) -> Vec<String> {
     let mut caveats = Vec::new();
-    if objects.has_unknown_definer() && installed.inventory.with_outcome(ItemOutcome::Pending).next().is_some() {
-        caveats.push("definers not compared, so a takeover may need --allow-stronger-definers".to_owned());
+    if objects.has_unconfined_definer(|item| installed.inventory.is_pending(item)) {
+        caveats.push("a promotion may need --allow-stronger-definers".to_owned());
     }
     if !installed.other_passwords.is_empty() {
         let accounts = format_items(&installed.other_passwords);

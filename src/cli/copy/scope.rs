@@ -11,8 +11,8 @@ use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::objects::{
-    AccountName, InstallStage, Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, ObjectSet, PrivilegeSet, UNLISTED,
-    has_wildcard,
+    AccountName, DefinerLimit, InstallStage, Inventory, ItemFilter, ItemKind, ItemName, ItemPattern, ObjectSet, PrivilegeSet,
+    UNLISTED, has_wildcard,
 };
 use peer_replication::scope::META_SCHEMA_DEFAULT;
 use peer_replication::scope::selection::needs_exact_name;
@@ -262,7 +262,7 @@ impl CopyScope {
             job: None,
             job_user: None,
             meta_schema: META_SCHEMA_DEFAULT,
-            allows_stronger_definers: self.allows_stronger_definers,
+            definer_limit: DefinerLimit::AsOnSource.lifted_if(self.allows_stronger_definers),
             is_permitted: true,
             renamed: self.renamed.as_deref(),
         }

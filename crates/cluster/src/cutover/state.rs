@@ -8,7 +8,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{Incarnation, JobInstanceId, JobName, NodeId};
 use peer_replication::job::JobSpec;
-use peer_replication::objects::{SealKey, ServerObject};
+use peer_replication::objects::{DefinerLimit, SealKey, ServerObject};
 use peer_replication::stream::TransactionSet;
 use peer_schema::stable_hash::hex256;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,12 @@ pub struct CutoverOptions {
     pub no_failback: bool,
     /// Whether writes are blocked only after the CLI has run `--exec-before`.
     pub has_hook: bool,
+}
+
+impl CutoverOptions {
+    pub fn definer_limit(&self) -> DefinerLimit {
+        DefinerLimit::AsOnSource.lifted_if(self.allow_stronger_definers)
+    }
 }
 
 /// A global variable of the target that must be `ON` before a switch.

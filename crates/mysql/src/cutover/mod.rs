@@ -12,7 +12,7 @@ pub mod takeover;
 use futures_util::future::BoxFuture;
 use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::job::JobSpec;
-use peer_replication::objects::{InstallStage, ItemFilter};
+use peer_replication::objects::{DefinerLimit, InstallStage, ItemFilter};
 use peer_replication::stream::PositionForm;
 use peer_schema::quote;
 
@@ -95,14 +95,17 @@ async fn execute(
             job,
             objects,
             stage,
-            allows_stronger_definers,
+            definer_limit,
         } => {
             let plan = InstallPlan {
                 stage: *stage,
                 job: Some(&spec.name),
                 job_user: Some(&spec.sink.endpoint().user),
                 meta_schema: meta.schema(),
-                allows_stronger_definers: *allows_stronger_definers && *stage != InstallStage::Standby,
+                definer_limit: match stage {
+                    InstallStage::Standby => DefinerLimit::AsOnSource,
+                    _ => *definer_limit,
+                },
                 is_permitted: may_create,
                 renamed: None,
             };

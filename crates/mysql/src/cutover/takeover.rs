@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use peer_replication::cutover::{CutoverParams, ServerCommand, ServerReply};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobInstanceId};
-use peer_replication::objects::{InstallReport, InstallStage, ObjectSet, PackedObjects, SealKey};
+use peer_replication::objects::{DefinerLimit, InstallReport, InstallStage, ObjectSet, PackedObjects, SealKey};
 use peer_schema::sql::name::TableName;
 
 /// A way to run commands on one of a job's servers: with the job's account through a peer, or with an administrator's login.
@@ -53,13 +53,13 @@ pub async fn install_objects(
     job: &JobId,
     objects: &ObjectSet,
     stage: InstallStage,
-    allows_stronger_definers: bool,
+    definer_limit: DefinerLimit,
 ) -> Result<InstallReport, Diagnostic> {
     let order = ServerCommand::InstallObjects {
         job: job.clone(),
         objects: pack(objects)?,
         stage,
-        allows_stronger_definers,
+        definer_limit,
     };
     Ok(target.run(&order).await?.installed)
 }

@@ -14,6 +14,8 @@ use crate::session::Session;
 const INTERNAL_USERS: [&str; 4] = ["mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys"];
 /// The administrators that servers, their packages and hosting services create for themselves.
 const BUILT_IN_ADMINISTRATORS: [&str; 4] = ["root", "mysql", "debian-sys-maint", "rdsadmin"];
+/// The error of `SHOW GRANTS` for an unknown account.
+const NO_SUCH_GRANT: u16 = 1141;
 const READ_SETTINGS: &str = "SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */";
 /// The columns of `mysql.user` and `mysql.db` for the privileges that change rows.
 pub(crate) const WRITE_COLUMNS: &str = "Insert_priv, Update_priv, Delete_priv";
@@ -75,13 +77,18 @@ pub(crate) async fn of_applications(
             .await?,
         );
     }
-    let users = with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITE_COLUMNS}")).await?;
+    let users = users_of(session, schemas).await?;
     let definers: BTreeSet<AccountName> = definers.iter().map(|definer| AccountName::parse(definer)).collect();
     let is_mariadb = session.flavor().server().is_mariadb();
     let is_user = |name: &AccountName| users.contains(name) && !others.contains(name) && !(is_mariadb && name.host.is_empty());
     let mut names = all(session).await?;
     names.retain(|name| is_user(name) || definers.contains(name));
     Ok(names)
+}
+
+/// Returns the accounts and roles that may read or write in these schemas, or call their routines.
+pub(crate) async fn users_of(session: &mut Session, schemas: &[String]) -> Result<Vec<AccountName>, Error> {
+    with_privileges(session, schemas, &format!("Select_priv, Execute_priv, {WRITE_COLUMNS}")).await
 }
 
 /// Returns the accounts that the query `holders` selects, plus every account that has been granted one of them as a role.
@@ -133,12 +140,15 @@ pub(crate) async fn read(session: &mut Session, name: &AccountName) -> Result<Lo
     };
     let server = session.flavor().server();
     let quoted = name.quoted(server);
+    let Some(lines) = show_grants(session, name).await? else {
+        let reason = "the server ignores it, as it does any host name with skip_name_resolve";
+        return Ok(Lookup::Unreadable(reason.to_owned()));
+    };
     let create: Option<String> = if server.is_mariadb() && name.host.is_empty() {
         None
     } else {
         Some(session.first(format!("SHOW CREATE USER {quoted}")).await?.unwrap_or_default())
     };
-    let lines = session.rows::<String>(format!("SHOW GRANTS FOR {quoted}")).await?;
     let has_partial_revokes = has_partial_revokes(session).await?;
     let Some(mut account) = Account::parse(name.clone(), create.as_deref(), &lines, has_partial_revokes) else {
         let reason = "it has an option that is not supported, such as a second authentication factor";
@@ -155,6 +165,15 @@ pub(crate) async fn read(session: &mut Session, name: &AccountName) -> Result<Lo
     Ok(Lookup::Found(Box::new(account)))
 }
 
+/// Returns `None` for a row of `mysql.user` that the server has not loaded, and that therefore grants nothing.
+async fn show_grants(session: &mut Session, name: &AccountName) -> Result<Option<Vec<String>>, Error> {
+    let sql = format!("SHOW GRANTS FOR {}", name.quoted(session.flavor().server()));
+    match session.rows(sql).await {
+        Err(error) if error.server_code() == Some(NO_SUCH_GRANT) => Ok(None),
+        lines => lines.map(Some),
+    }
+}
+
 fn namesakes(name: &AccountName) -> String {
     format!(
         "SELECT user, host, 0 FROM mysql.user WHERE user = {}",
@@ -169,6 +188,16 @@ pub(crate) async fn inherited_by(session: &mut Session, account: &Account) -> Re
     let others = format!("{} AND host <> {}", namesakes(name), quote::text(&name.host));
     privileges.union(&privileges_of(session, &others).await?);
     Ok(privileges)
+}
+
+/// Whether a new account of this name could match the logins of an existing administrator.
+pub(crate) async fn may_shadow_administrator(session: &mut Session, name: &AccountName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT user, host, 1 FROM mysql.user WHERE user = {} AND host <> {}",
+        quote::text(&name.user),
+        quote::text(&name.host)
+    );
+    Ok(name.user.is_empty() || privileges_of(session, &sql).await?.administrative().is_some())
 }
 
 /// Returns the privileges that the account's roles have on this server.
@@ -218,12 +247,8 @@ async fn privileges_of(session: &mut Session, sql: &str) -> Result<PrivilegeSet,
     let has_partial_revokes = has_partial_revokes(session).await?;
     let mut all = PrivilegeSet::default();
     for (user, host, is_holder) in session.rows::<(String, String, bool)>(sql).await? {
-        let sql = format!(
-            "SHOW GRANTS FOR {}",
-            AccountName { user, host }.quoted(session.flavor().server())
-        );
         let mut own = PrivilegeSet::default();
-        for line in session.rows::<String>(sql).await? {
+        for line in show_grants(session, &AccountName { user, host }).await?.unwrap_or_default() {
             let Some((line, _)) = GrantLine::parse(&line) else {
                 return Err(session.unexpected("another kind of statement", "the output of SHOW GRANTS"));
             };

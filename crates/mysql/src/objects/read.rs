@@ -104,7 +104,10 @@ pub(crate) async fn of_job(session: &mut Session, spec: &JobSpec, has_accounts: 
         let definers: Vec<&str> = selected.iter().map(|program| program.definer.as_str()).collect();
         let names = accounts::of_applications(session, &schemas, &definers).await?;
         add_accounts(session, &names, &mut set).await?;
-        set.has_all_accounts = true;
+        let mut users = accounts::users_of(session, &schemas).await?;
+        let all = accounts::all(session).await?;
+        users.retain(|user| all.contains(user));
+        set.users = Some(users.iter().map(ItemName::account).collect());
     } else if has_accounts {
         let reason = "the source's account lacks SELECT on `mysql`.*".to_owned();
         set.unreadable.push((ItemName::unlisted_accounts(), reason));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{JobId, JobInstanceId};
 use crate::job::{JobSpec, Task};
-use crate::objects::{InstallReport, InstallStage, ItemKind, ItemName, PackedObjects, ServerObject};
+use crate::objects::{DefinerLimit, InstallReport, InstallStage, ItemKind, ItemName, PackedObjects, ServerObject};
 use crate::stream::{PositionForm, TransactionSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub enum ServerCommand {
         job: JobId,
         objects: PackedObjects,
         stage: InstallStage,
-        allows_stronger_definers: bool,
+        definer_limit: DefinerLimit,
     },
     /// On the target: stores a version of the job's objects, and deletes the old versions that are not in `kept`.
     StoreObjects {

@@ -143,6 +143,11 @@ impl Account {
         self.definition.methods == other.definition.methods
     }
 
+    /// Whether both have the same TLS requirements, resource limits and password policy.
+    pub fn has_same_options(&self, other: &Self) -> bool {
+        self.definition.options == other.definition.options
+    }
+
     /// Returns 64 hexadecimal digits that change with anything that the account's statements contain.
     pub fn digest(&self) -> String {
         digest(&self.definition)
@@ -304,32 +309,29 @@ impl Account {
     /// Whether the target's account `actual` is this confined one, and differs at most in its privileges. Another job may have created it
     /// for other schemas, or the source may have granted more since it was created.
     pub fn can_complete(&self, actual: &Self) -> bool {
-        self.is_confined && self.has_same_credentials(actual) && self.verify_login(actual).is_ok()
+        self.is_confined && self.has_same_credentials(actual) && self.verify_login(actual).is_ok_and(|remark| remark.is_empty())
     }
 
-    /// Says how the target's account `actual` allows more on `schemas` than this confined one; `None` if it does not.
+    /// Names the privileges on `schemas` that the target's account `actual` has beyond this confined one's; `None` if there are none.
     pub fn excess_of(&self, actual: &Self, schemas: &[String], server: ServerVersion) -> Option<String> {
-        if self.is_barred() && !actual.is_barred() {
-            return Some("it can log in on the target, but not on the source".to_owned());
-        }
         let held = actual.effective_privileges().confined_to(schemas).for_server(server);
         let gained = held.gained_over(self.privileges())?;
-        Some(format!("only on the target, it has {gained}"))
+        let origin = if actual.definition.roles.is_empty() {
+            ""
+        } else {
+            ", possibly through a role"
+        };
+        Some(format!("only on the target, it has {gained}{origin}"))
     }
 
     /// Whether the account has no role, and no privilege outside `schemas`. `all_schemas` are those of its server.
     pub fn is_limited_to(&self, schemas: &[String], all_schemas: &[String]) -> bool {
-        let outside = self.privileges().with_literal_schemas(all_schemas);
-        self.definition.roles.is_empty() && outside.gained_over(&self.privileges().confined_to(schemas)).is_none()
+        self.definition.roles.is_empty() && self.privileges().outside(schemas, all_schemas).is_none()
     }
 
-    pub fn uses(&self, schemas: &[String]) -> bool {
-        self.effective_privileges().confined_to(schemas).granted().next().is_some()
-    }
-
-    /// Whether it is locked, or its password has expired.
-    pub fn is_barred(&self) -> bool {
-        self.definition.is_locked || self.definition.is_expired
+    /// Whether it can log in, and has a privilege on one of these schemas.
+    pub fn has_access_to(&self, schemas: &[String]) -> bool {
+        !self.definition.is_locked && self.effective_privileges().confined_to(schemas).granted().next().is_some()
     }
 
     fn verify_login(&self, actual: &Self) -> ItemResult {
@@ -345,9 +347,12 @@ impl Account {
         if other.is_locked && !own.is_locked || other.is_expired && !own.is_expired {
             return Err("on the target, it is locked or its password has expired".to_owned());
         }
+        if own.is_locked && !other.is_locked {
+            return Err("it is locked on the source, but not on the target".to_owned());
+        }
         if !self.has_same_credentials(actual) {
             remarks.push("the password hashes differ, possibly only in their salt, so test the login on the target".to_owned());
-        } else if own.options != other.options {
+        } else if !self.has_same_options(actual) {
             remarks.push("its options differ, as SHOW CREATE USER reveals".to_owned());
         }
         Ok(remarks.join("; "))

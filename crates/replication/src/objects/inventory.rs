@@ -330,6 +330,18 @@ impl Inventory {
         }
     }
 
+    /// Adds a pending item, unless it is listed.
+    pub fn insert(&mut self, name: &ItemName) {
+        if let Err(at) = self.items.binary_search_by(|item| item.name.cmp(name)) {
+            let item = InventoryItem {
+                name: name.clone(),
+                outcome: ItemOutcome::Pending,
+                detail: String::new(),
+            };
+            self.items.insert(at, item);
+        }
+    }
+
     /// Takes over the results of another inventory for the items that are pending in this one.
     pub fn merge(&mut self, other: &Self) {
         for item in other.items.iter().filter(|item| item.outcome != ItemOutcome::Pending) {

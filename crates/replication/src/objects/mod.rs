@@ -25,7 +25,7 @@ pub use needs::{ObjectNeed, PrivilegeLevel, ServerClass};
 pub use privilege::{
     ALL_PRIVILEGES, GrantLine, GrantObject, Privilege, PrivilegeSet, SCHEMA_PRIVILEGES, matches_schema, schema_pattern,
 };
-pub use program::{Program, ProgramContext};
+pub use program::{Program, ProgramContext, SavedProgram};
 pub use sealed::{PackedObjects, SealKey};
 pub use selection::{ObjectSelector, may_change_objects};
-pub use set::{Disposal, InstallReport, InstallStage, ObjectSet};
+pub use set::{DefinerLimit, Disposal, InstallReport, InstallStage, ObjectSet};

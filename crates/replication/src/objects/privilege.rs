@@ -374,6 +374,11 @@ impl PrivilegeSet {
         confined
     }
 
+    /// Lists the privileges that extend beyond `schemas`; `None` if there are none. `all_schemas` are those of the server.
+    pub fn outside(&self, schemas: &[String], all_schemas: &[String]) -> Option<String> {
+        self.with_literal_schemas(all_schemas).gained_over(&self.confined_to(schemas))
+    }
+
     /// Takes an underscore literally in each pattern that matches only the schema of that name. Few people escape underscores in a
     /// `GRANT`. `schemas` are those of the server.
     #[must_use]

@@ -164,6 +164,18 @@ pub struct Program {
     pub copied_from: Vec<String>,
 }
 
+/// One line of the file in which `peer rejoin` saves programs.
+#[derive(Serialize)]
+pub struct SavedProgram<'a> {
+    #[serde(flatten)]
+    item: ItemName,
+    #[serde(flatten)]
+    context: &'a ProgramContext,
+    /// Whether this is an event that was enabled. `statement` creates it disabled.
+    was_enabled: bool,
+    statement: String,
+}
+
 impl Program {
     /// Parses the output of `SHOW CREATE` on `server`.
     ///
@@ -267,22 +279,15 @@ impl Program {
                 .contains(&quote::identifier(&other.object.name.to_lowercase()))
     }
 
-    /// Returns a script for the `mysql` client that creates the program again under its context, except for its schema's collation.
-    pub fn script(&self, server: ServerVersion) -> String {
-        let ProgramContext {
-            sql_mode,
-            collation_connection,
-            time_zone,
-            ..
-        } = &self.context;
-        format!(
-            "USE {};\nSET sql_mode = {}, collation_connection = {}, time_zone = {};\nDELIMITER ;;\n{}\n;;\nDELIMITER ;\n",
-            quote::identifier(&self.object.scope),
-            quote::text(sql_mode),
-            quote::text(collation_connection),
-            quote::text(time_zone.as_deref().unwrap_or("SYSTEM")),
-            self.create_statement(server, false).unwrap_or_default()
-        )
+    /// Returns what an operator needs to create the program again. It is not a script, because the `mysql` client splits some bodies
+    /// differently than the server, and would run their author's commands.
+    pub fn saved(&self, server: ServerVersion) -> SavedProgram<'_> {
+        SavedProgram {
+            item: self.item(),
+            context: &self.context,
+            was_enabled: self.is_enabled,
+            statement: self.create_statement(server, false).unwrap_or_default(),
+        }
     }
 
     /// Returns 64 hexadecimal digits that change with the definer, the header, the body and the context, but neither with an event's

@@ -23,15 +23,18 @@ pub struct ObjectSet {
     /// Triggers are in the order in which they fire.
     pub programs: Vec<Program>,
     pub accounts: Vec<Account>,
-    /// Whether all accounts that use the schemas were listed.
+    /// All accounts that use the schemas, even administrators and roles; `None` if they were not listed.
     #[serde(default)]
-    pub has_all_accounts: bool,
+    pub users: Option<Vec<ItemName>>,
     /// The definers whose privileges could be read. The privileges are `None` if the account does not exist.
     pub definers: Vec<(AccountName, Option<PrivilegeSet>)>,
     /// The items that could not be listed or read, each with the reason.
     pub unreadable: Vec<(ItemName, String)>,
     /// The items that the source has, but that the user has left out.
     pub excluded: Vec<ItemName>,
+    /// The values of `--exclude`, which also protect what only the target has.
+    #[serde(default)]
+    pub exclusions: Vec<String>,
     /// The next `AUTO_INCREMENT` value of each table.
     pub counters: Vec<(TableName, u64)>,
 }
@@ -53,14 +56,31 @@ impl ObjectSet {
         inventory
     }
 
-    /// Whether the privileges of some program's definer could not be read on the source.
-    pub fn has_unknown_definer(&self) -> bool {
-        let is_known = |program: &Program| self.definers.iter().any(|(name, _)| name == program.definer());
-        !self.programs.iter().all(is_known)
+    /// Whether the definer of one of these programs is not known to have privileges only on the job's schemas.
+    pub fn has_unconfined_definer(&self, is_chosen: impl Fn(&ItemName) -> bool) -> bool {
+        let schemas: Vec<String> = self.schemas.keys().cloned().collect();
+        let is_confined = |program: &Program| {
+            let definer = self.definers.iter().find(|(name, _)| name == program.definer());
+            definer.is_some_and(|(_, privileges)| privileges.iter().all(|own| own.outside(&schemas, &schemas).is_none()))
+        };
+        !self
+            .programs
+            .iter()
+            .filter(|program| is_chosen(&program.item()))
+            .all(is_confined)
     }
 
-    /// Leaves out the items that match the filter's excludes.
-    pub fn exclude(&mut self, filter: &ItemFilter) {
+    /// Returns the accounts that use the schemas, but are not carried because they are administrators or roles.
+    pub fn uncarried_users(&self) -> impl Iterator<Item = &ItemName> {
+        let is_listed =
+            |user: &ItemName| self.excluded.contains(user) || self.accounts.iter().any(|account| account.item() == *user);
+        self.users.iter().flatten().filter(move |user| !is_listed(user))
+    }
+
+    /// Leaves out the items that match these values of `--exclude`.
+    pub fn exclude(&mut self, patterns: &[String]) {
+        self.exclusions = patterns.to_vec();
+        let filter = ItemFilter::excluding(patterns);
         let is_excluded = |item: &ItemName| !filter.selects(item, None);
         let programs = self.programs.extract_if(.., |program| is_excluded(&program.item()));
         self.excluded.extend(programs.map(|program| program.item()));
@@ -89,7 +109,7 @@ impl ObjectSet {
         self.confine(&ObjectSelector::new(spec));
         if !spec.keeps_accounts() {
             self.accounts.clear();
-            self.has_all_accounts = false;
+            self.users = None;
         }
     }
 
@@ -98,7 +118,10 @@ impl ObjectSet {
         let may_be =
             |other: &ItemName| other == item || other.is_unlisted() && (other.kind, &other.schema) == (item.kind, &item.schema);
         let is_absent = match item.kind {
-            ItemKind::Account => self.has_all_accounts && !self.accounts.iter().any(|account| account.item() == *item),
+            ItemKind::Account => {
+                let is_carried = self.accounts.iter().any(|account| account.item() == *item);
+                !is_carried && self.users.as_ref().is_some_and(|users| !users.contains(item))
+            }
             _ => self.schemas.contains_key(&item.schema) && !self.programs.iter().any(|program| program.item() == *item),
         };
         is_absent && !self.unreadable.iter().any(|(other, _)| may_be(other)) && !self.excluded.iter().any(may_be)
@@ -136,12 +159,29 @@ impl InstallStage {
     }
 }
 
+/// The privileges that the definer of a new program may have on the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DefinerLimit {
+    /// Those that it has on the job's schemas on the source. A promotion uses this, because nobody can review a lost source.
+    JobSchemas,
+    AsOnSource,
+    /// The operator has consented to stronger definers, and to new administrators.
+    Unlimited,
+}
+
+impl DefinerLimit {
+    #[must_use]
+    pub fn lifted_if(self, has_consent: bool) -> Self {
+        if has_consent { Self::Unlimited } else { self }
+    }
+}
+
 /// What becomes of an obsolete item on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Disposal {
     /// A program. See `InstallStage::precedes_takeover`.
     Dropped,
-    /// An account that has privileges only on the job's schemas. The stages that create accounts lock it.
+    /// An account that has privileges only on the job's schemas. The stages that create accounts revoke them, and lock it.
     Locked,
     Kept,
 }
@@ -174,18 +214,18 @@ impl InstallReport {
 
     /// Says what becomes of the obsolete items, in one sentence for each disposal.
     pub fn obsolete_notes(&self) -> Vec<String> {
-        let outcomes = [
-            (Disposal::Dropped, "dropped"),
-            (Disposal::Locked, "locked"),
-            (Disposal::Kept, "left as it is"),
-        ];
-        let note = |(disposal, outcome)| {
+        let note = |disposal| {
             let items = self.disposed(disposal)?;
-            Some(format!(
-                "Note: the source no longer has {items}. On the target, each is {outcome}."
-            ))
+            Some(match disposal {
+                Disposal::Dropped => format!("Dropped on the target, as on the source: {items}."),
+                Disposal::Locked => format!("Without access on the source, and therefore locked by the takeover: {items}."),
+                Disposal::Kept => format!("Note: the source no longer has {items}. Drop each on the target if nothing needs it."),
+            })
         };
-        outcomes.into_iter().filter_map(note).collect()
+        [Disposal::Dropped, Disposal::Locked, Disposal::Kept]
+            .into_iter()
+            .filter_map(note)
+            .collect()
     }
 
     /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges

@@ -6,8 +6,9 @@ use peer_schema::definition::compare::{
 use peer_schema::definition::{
     ColumnDefinition, DataType, ServerVersion, TableDefinition, doubtful_columns, for_target, is_doubtful_check,
 };
-use peer_schema::table::compatibility::keep_wider_columns;
-use peer_schema::table::{ColumnRole, TableKind, TableSchema, target_table};
+use peer_schema::sql::name::is_same_name;
+use peer_schema::table::compatibility::{column_difference, keep_wider_columns};
+use peer_schema::table::{Column, ColumnRole, TableKind, TableSchema, target_table};
 use serde::{Deserialize, Serialize};
 
 /// A table as a server has it now.
@@ -25,6 +26,8 @@ pub struct OutlineComparison {
     pub notes: Vec<String>,
     /// Whether the target has columns that the source lacks. Their values are not compared.
     pub has_extra_columns: bool,
+    /// Whether a column of the target may have values that the source's column cannot. Those are read as the source's type.
+    pub has_retyped_columns: bool,
     /// Why the definitions could not be compared at all.
     pub failure: Option<String>,
 }
@@ -80,6 +83,11 @@ pub fn compare(table: &TableSchema, source: &TableOutline, target: &TableOutline
             .notes
             .extend(wider.map(|(column, _)| format!("column `{}` also accepts rows that the source table lacks", column.name)));
     }
+    let expected_columns = Column::all(&expected.table);
+    found.has_retyped_columns = Column::all(actual).iter().filter(|own| !own.is_generated).any(|own| {
+        let expected = expected_columns.iter().find(|column| is_same_name(&column.name, &own.name));
+        expected.is_some_and(|expected| column_difference(own, expected).is_some())
+    });
     for difference in differences(&expected.table, actual) {
         found.has_extra_columns |= (difference.kind, difference.part) == (Discrepancy::Extra, TablePart::Column);
         let list = if is_harmless(&difference, table) {

@@ -120,6 +120,9 @@ pub struct TableResult {
     /// See `OutlineComparison::has_extra_columns`.
     #[serde(skip_serializing_if = "is_default")]
     pub has_extra_columns: bool,
+    /// See `OutlineComparison::has_retyped_columns`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_retyped_columns: bool,
     /// Harmless differences of the definitions, and the parts that were not compared.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub definition_notes: Vec<String>,
@@ -259,6 +262,7 @@ impl VerifyReport {
         result.definition_differences = found.differences;
         result.definition_notes = found.notes;
         result.has_extra_columns = found.has_extra_columns;
+        result.has_retyped_columns = found.has_retyped_columns;
         result.failure = found.failure.map(Redactable::from);
     }
 

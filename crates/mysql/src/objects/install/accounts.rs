@@ -2,7 +2,8 @@
 //! because with only some of its statements it may be stronger than the source's.
 
 use peer_replication::objects::{
-    Account, AccountName, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemResult, ObjectNeed,
+    Account, AccountName, Disposal, GrantObject, InstallStage, ItemFilter, ItemKind, ItemName, ItemOutcome, ItemResult,
+    ObjectNeed,
 };
 use peer_schema::printable::one_line;
 use peer_schema::quote;
@@ -129,11 +130,7 @@ fn is_copy(run: &Installation<'_>, wanted: &WantedAccount, actual: &Account) -> 
 /// Whether nothing outside the job's schemas depends on the account.
 async fn is_limited(run: &mut Installation<'_>, actual: &Account) -> Result<bool, Error> {
     let all_schemas = listing::user_schemas(run.session).await?;
-    Ok(actual.is_limited_to(&job_schemas(run), &all_schemas))
-}
-
-fn job_schemas(run: &Installation<'_>) -> Vec<String> {
-    run.objects.schemas.keys().cloned().collect()
+    Ok(actual.is_limited_to(&run.job_schemas(), &all_schemas))
 }
 
 /// Sets the grants and remarks of an account that is to be created, or returns why it cannot be.
@@ -186,20 +183,25 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
         )));
     }
     // The source chooses what it says about its own accounts, so that excuses nothing outside the job's schemas.
-    let schemas = job_schemas(run);
-    let literal = inherited.with_literal_schemas(&listing::user_schemas(run.session).await?);
-    let outside = literal.gained_over(&inherited.confined_to(&schemas));
-    if let Some(gained) = outside.filter(|_| account.is_confined() && !run.plan.allows_stronger_definers) {
+    let outside = inherited.outside(&run.job_schemas(), &listing::user_schemas(run.session).await?);
+    if let Some(gained) = outside.filter(|_| account.is_confined() && !run.has_consent()) {
         run.report.needs_consent = true;
         return Ok(Some(format!(
             "it would share the privileges of its user name on the target: {gained}; to create it all the same, add {CONSENT}"
+        )));
+    }
+    // The server chooses the account with the most specific host, and prefers an anonymous one to a named one with a wider host.
+    if account.is_confined() && !run.has_consent() && accounts::may_shadow_administrator(run.session, account.name()).await? {
+        run.report.needs_consent = true;
+        return Ok(Some(format!(
+            "it could keep an administrator of the target from logging in; to create it all the same, add {CONSENT}"
         )));
     }
     // A role that the source calls harmless is not taken at its word.
     let mut all = accounts::of_roles(run.session, account).await?;
     all.union(account.privileges());
     all.union(&account.role_privileges);
-    let administrative = all.administrative().filter(|_| !run.plan.allows_stronger_definers);
+    let administrative = all.administrative().filter(|_| !run.has_consent());
     run.report.needs_consent |= administrative.is_some();
     Ok(administrative.map(|privileges| {
         format!("it would be an administrator of the target, with {privileges}; to create it all the same, add {CONSENT}")
@@ -350,7 +352,10 @@ async fn compare(run: &mut Installation<'_>, wanted: WantedAccount, actual: &Acc
         verify_substitute(run, &wanted.account, actual)
     };
     match &result {
-        Err(_) if wanted.account.can_complete(actual) && !is_restricted_since(run, &wanted.account, actual) => {
+        Err(_)
+            if wanted.account.can_complete(actual)
+                && wanted.account.excess_of(actual, &run.job_schemas(), run.server).is_none() =>
+        {
             return add_privileges(run, wanted).await;
         }
         // From now on, the job follows the source's changes to this account.
@@ -363,9 +368,13 @@ async fn compare(run: &mut Installation<'_>, wanted: WantedAccount, actual: &Acc
     Ok(())
 }
 
-/// Whether the source has taken something from an account that was the same on both servers.
-fn is_restricted_since(run: &Installation<'_>, wanted: &Account, actual: &Account) -> bool {
-    is_own(run, actual) && wanted.excess_of(actual, &job_schemas(run), run.server).is_some()
+/// Says what the source has taken from an account that was equivalent on both servers; `None` if there is nothing, or if it never was.
+fn withdrawn(run: &Installation<'_>, wanted: &Account, actual: &Account) -> Option<String> {
+    let is_rotated = !wanted.has_same_credentials(actual) && wanted.plugins().eq(actual.plugins());
+    let password = is_rotated.then(|| "it has another password hash on the target".to_owned());
+    let excess = wanted.excess_of(actual, &run.job_schemas(), run.server);
+    let options = (!wanted.has_same_options(actual)).then(|| "it has other options on the target".to_owned());
+    excess.or(password).or(options).filter(|_| is_own(run, actual))
 }
 
 fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account) -> ItemResult {
@@ -374,10 +383,10 @@ fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account)
             drop the account on the target first";
         return Err(reason.to_owned());
     }
-    let excess = wanted.excess_of(actual, &job_schemas(run), run.server);
-    if let Some(excess) = excess.as_ref().filter(|_| is_own(run, actual)) {
-        return Err(format!("{excess}; repeat the source's change on the target"));
+    if let Some(difference) = withdrawn(run, wanted, actual) {
+        return Err(format!("{difference}; repeat the source's change on the target"));
     }
+    let excess = wanted.excess_of(actual, &run.job_schemas(), run.server);
     let is_pending = |kind, schema: &str, name: &str| run.report.inventory.is_pending(&ItemName::new(kind, schema, name));
     let remark = wanted.verify_substitute(actual, |object| match object {
         GrantObject::Table(schema, name) => !is_pending(ItemKind::View, schema, name),
@@ -389,29 +398,45 @@ fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account)
     Ok(remarks.collect::<Vec<_>>().join("; "))
 }
 
-/// Finds the job's accounts that no longer use its schemas on the source, and locks those that have no other use on the target.
+/// Finds the job's accounts that have lost their access to its schemas on the source, but not on the target. Those that have no other use
+/// are locked, and the others fail.
 pub(super) async fn lock_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
+    let filter = ItemFilter::excluding(&run.objects.exclusions);
     let mut items = run.records.own_items();
     items.retain(|item| item.kind == ItemKind::Account && run.plan.is_permitted && run.objects.lacks(item));
     for item in items {
-        let name = AccountName::parse(&item.name);
-        let actual = match accounts::read(run.session, &name).await {
-            Ok(Lookup::Found(actual)) if !actual.is_barred() && actual.uses(&job_schemas(run)) => actual,
+        let actual = match accounts::read(run.session, &AccountName::parse(&item.name)).await {
+            Ok(Lookup::Found(actual)) if actual.has_access_to(&run.job_schemas()) => actual,
             Err(error) if !error.is_missing_privilege() => return Err(error),
             _ => continue,
         };
-        let mut disposal = Disposal::Kept;
-        if is_own(run, &actual) && is_limited(run, &actual).await? {
-            disposal = Disposal::Locked;
-        }
-        if disposal == Disposal::Locked && creates_accounts(run) {
-            let sql = format!("ALTER USER {} ACCOUNT LOCK", name.quoted(run.server));
-            run.session.execute(sql).await?;
-            if let Lookup::Found(locked) = accounts::read(run.session, &name).await? {
-                run.record(&item, locked.digest(), locked.digest()).await?;
+        if !filter.selects(&item, None) {
+            run.report.inventory.insert(&item);
+            run.report.inventory.settle(&item, ItemOutcome::Excluded, String::new());
+        } else if !is_own(run, &actual) {
+            run.report.obsolete.push((item, Disposal::Kept));
+        } else if is_limited(run, &actual).await? {
+            if creates_accounts(run) {
+                lock(run, actual.name()).await?;
             }
+            run.report.obsolete.push((item, Disposal::Locked));
+        } else {
+            let reason = "only on the target, it has access to the job's schemas; drop or lock it there, or revoke that access";
+            run.report.inventory.insert(&item);
+            run.fail(&item, reason);
         }
-        run.report.obsolete.push((item, disposal));
+    }
+    Ok(())
+}
+
+/// The privileges are revoked too, because a failback job would carry them to the old source.
+async fn lock(run: &mut Installation<'_>, name: &AccountName) -> Result<(), Error> {
+    let quoted = name.quoted(run.server);
+    let sql = format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {quoted}; ALTER USER {quoted} ACCOUNT LOCK");
+    run.session.execute(sql).await?;
+    // If the source grants it access again, it is replaced.
+    if let Lookup::Found(locked) = accounts::read(run.session, name).await? {
+        run.record(&locked.item(), locked.digest(), locked.digest()).await?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ mod accounts;
 mod programs;
 
 use peer_replication::ids::JobName;
-use peer_replication::objects::{AccountName, InstallReport, InstallStage, ItemName, ItemOutcome, ObjectSet};
+use peer_replication::objects::{AccountName, DefinerLimit, InstallReport, InstallStage, ItemName, ItemOutcome, ObjectSet};
 use peer_schema::definition::ServerVersion;
 
 use crate::error::Error;
@@ -28,8 +28,7 @@ pub struct InstallPlan<'a> {
     /// The user name of the job's account on the target.
     pub job_user: Option<&'a str>,
     pub meta_schema: &'a str,
-    /// Whether a program may run with more privileges on the target than on the source, and administrators may be created.
-    pub allows_stronger_definers: bool,
+    pub definer_limit: DefinerLimit,
     /// False if the secret allows neither creating objects nor reading accounts. Programs are then only compared and parsed.
     pub is_permitted: bool,
     /// The target's schema, if it has another name than the source's.
@@ -100,6 +99,14 @@ pub(crate) async fn adopt(session: &mut Session, objects: &ObjectSet, meta_schem
 }
 
 impl Installation<'_> {
+    fn has_consent(&self) -> bool {
+        self.plan.definer_limit == DefinerLimit::Unlimited
+    }
+
+    fn job_schemas(&self) -> Vec<String> {
+        self.objects.schemas.keys().cloned().collect()
+    }
+
     fn fail(&mut self, item: &ItemName, reason: impl Into<String>) {
         self.report.inventory.record(item, Err(reason.into()));
     }

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use peer_replication::objects::{
-    AccountName, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed, Privilege, Program,
+    AccountName, DefinerLimit, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed,
+    Privilege, Program,
 };
 use peer_schema::quote;
 
@@ -244,7 +245,7 @@ impl ProgramInstaller<'_, '_> {
 
     async fn definer(&mut self, name: &AccountName) -> Result<Option<Definer>, Error> {
         // A takeover replaces such an account before it creates any program.
-        if self.run.report.outdated.contains(&ItemName::account(name)) {
+        if self.run.plan.stage == InstallStage::Check && self.run.report.outdated.contains(&ItemName::account(name)) {
             return Ok(Some(Definer::default()));
         }
         if self.run.plan.is_permitted && !self.definers.contains_key(name) {
@@ -333,8 +334,12 @@ impl ProgramInstaller<'_, '_> {
         match (on_target, on_source) {
             (Some(on_target), Some(on_source)) => {
                 let schemas: Vec<String> = self.collations.keys().cloned().collect();
-                let gained = on_target.privileges.with_literal_schemas(&schemas).gained_over(&on_source)?;
-                Some(format!("its definer {name} has more privileges on the target: {gained}"))
+                if let Some(gained) = on_target.privileges.with_literal_schemas(&schemas).gained_over(&on_source) {
+                    return Some(format!("its definer {name} has more privileges on the target: {gained}"));
+                }
+                let is_confined = self.run.plan.definer_limit == DefinerLimit::JobSchemas;
+                let outside = on_target.privileges.outside(&self.run.job_schemas(), &schemas);
+                (is_confined && outside.is_some()).then(|| format!("its definer {name} has privileges outside the job's schemas"))
             }
             (Some(on_target), None) if on_target.privileges.granted().next().is_none() => None,
             _ => Some(format!(
@@ -344,7 +349,7 @@ impl ProgramInstaller<'_, '_> {
     }
 
     fn consent_needed(&mut self, risk: &str) -> Option<Step> {
-        if self.run.plan.allows_stronger_definers {
+        if self.run.has_consent() {
             return None;
         }
         self.run.report.needs_consent = true;
