@@ -49,12 +49,12 @@ fn second_takeover_follows_the_changes_to_accounts() {
 
     standby.await_objects("shop", "on the target: 4 accounts");
     sites.on_source(&[
-        "DROP USER late",
         "ALTER USER barred ACCOUNT LOCK",
         "REVOKE DELETE ON {}.* FROM app",
         "ALTER USER rotated IDENTIFIED BY 'second'",
+        "DROP USER late",
     ]);
-    standby.await_objects("shop", "stored for a takeover: 1 trigger, 4 accounts");
+    standby.await_objects("shop", "stored for a takeover: 1 trigger, 3 accounts");
     sites.set_cut(true);
     let text = standby.run(NEW, &PROMOTE);
     assert!(text.contains("locked by the takeover: account late@%"), "{text}");

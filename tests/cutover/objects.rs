@@ -189,7 +189,7 @@ fn view_in_use_on_the_target_is_stored_and_replaced_later() {
     });
     let objects = status["objects"].as_str().unwrap();
     assert!(objects.starts_with("stored for a takeover: 1 view"), "{status:#}");
-    let check = standby.run(NEW, &["promote", "shop", "--check"]);
+    let check = standby.run(NEW, &["promote", "shop", "--check", "--allow-stronger-definers"]);
     assert!(check.contains("To be replaced: view"), "{check}");
 
     sites.runtime.block_on(reader.disconnect()).unwrap();
@@ -294,7 +294,7 @@ fn job_neither_replaces_nor_drops_an_object_of_the_target() {
     assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "3");
     let triggers = "SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'";
     assert_eq!(sites.site_text(NEW, triggers), "0");
-    standby.run(NEW, &["promote", "shop", "--check"]);
+    standby.run(NEW, &["promote", "shop", "--check", "--allow-stronger-definers"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use peer_replication::job::{JobSpec, StartPoint, Task};
 
 use crate::actors::handle::PeerHandle;
 
-pub(super) struct OtherJob {
+pub(super) struct AffectedJob {
     /// A placeholder if the caller may not see the job.
     pub name: String,
     pub spec: JobSpec,
@@ -18,7 +18,7 @@ pub(super) struct OtherJob {
 }
 
 /// Returns the jobs other than `job` that run or may run again.
-pub(super) fn other_jobs(peer: &PeerHandle, job: &JobName) -> Vec<OtherJob> {
+pub(super) fn other_jobs(peer: &PeerHandle, job: &JobName) -> Vec<AffectedJob> {
     let table = peer.jobs().view();
     let records = table
         .records()
@@ -29,7 +29,7 @@ pub(super) fn other_jobs(peer: &PeerHandle, job: &JobName) -> Vec<OtherJob> {
         } else {
             "of another user"
         };
-        Some(OtherJob {
+        Some(AffectedJob {
             name: name.to_owned(),
             spec: peer.jobs().primaries().resolve_job(record.job_spec()?),
             is_switching: Cutover::current(record).is_some_and(|cutover| cutover.phase.is_running()),

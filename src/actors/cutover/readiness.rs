@@ -18,7 +18,7 @@ use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 
-use crate::actors::cutover::other_jobs::{OtherJob, is_at, other_jobs};
+use crate::actors::cutover::other_jobs::{AffectedJob, is_at, other_jobs};
 use crate::actors::cutover::preparation::{ServerPair, require_verified};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
@@ -561,7 +561,7 @@ impl Readiness<'_> {
     fn check_other_jobs(&mut self, source: &ServerReply, target: &ServerReply) -> Vec<String> {
         let mut names = Vec::new();
         for job in other_jobs(self.peer, &self.spec.name) {
-            let OtherJob {
+            let AffectedJob {
                 name,
                 spec: other,
                 is_switching,

@@ -231,9 +231,9 @@ impl InstallReport {
     /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges
     /// and settings that it lacks, if it can.
     pub fn refusal(&self, preparation: Option<Action>) -> Option<(String, Action)> {
-        // An account that has failed is often the reason why the programs of that definer have.
+        // A switch with a failback job cannot exclude a trigger.
         let failed = self.inventory.with_outcome(ItemOutcome::Failed);
-        let first = failed.min_by_key(|item| item.name.kind != ItemKind::Account)?;
+        let first = failed.min_by_key(|item| item.name.kind == ItemKind::Trigger)?;
         let fix = match preparation {
             Some(preparation) if self.lacks_privileges || self.needs_trusted_creators => preparation,
             None if self.needs_trusted_creators => {
