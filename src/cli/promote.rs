@@ -11,7 +11,8 @@ use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{
-    AccountName, DefinerLimit, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey, format_items,
+    AccountName, DefinerLimit, Disposal, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey,
+    format_items,
 };
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
@@ -156,7 +157,8 @@ impl Promotion<'_> {
         if !report.outdated.is_empty() {
             self.log.add(format!("To be replaced: {}.", format_items(&report.outdated)));
         }
-        self.log.extend(report.obsolete_notes());
+        self.log
+            .extend(report.obsolete_notes(&[Disposal::DroppedByTakeover, Disposal::Kept]));
         let is_application = |item: &&ItemName| AccountName::parse(&item.name).user != self.spec.source.endpoint.user;
         let uncarried = format_items(objects.uncarried_users().filter(is_application));
         if !uncarried.is_empty() {

@@ -253,7 +253,7 @@ impl Return<'_> {
         }
         let names: Vec<String> = unsaved.iter().map(ToString::to_string).collect();
         let found = format!(
-            "some rows of {} cannot be compared, so they may have changes that are in neither file",
+            "some rows of {} cannot be compared, so the files may lack or misstate their values",
             abbreviated_list(&names)
         );
         // A table that is only renamed would keep its foreign keys to the job's tables, and theirs to it.

@@ -15,9 +15,9 @@ fn accounts(standby: &Standby, site: usize, users: &str) -> Vec<String> {
     standby.sites.runtime.block_on(read)
 }
 
-fn is_locked(standby: &Standby, site: usize, user: &str) -> bool {
-    let sql = format!("SELECT account_locked FROM mysql.user WHERE user = '{user}'");
-    standby.sites.site_text(site, &sql) == "Y"
+fn exists(standby: &Standby, site: usize, user: &str) -> bool {
+    let sql = format!("SELECT COUNT(*) FROM mysql.user WHERE user = '{user}'");
+    standby.sites.site_text(site, &sql) != "0"
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn second_takeover_follows_the_changes_to_accounts() {
     standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);
     standby.run(OLD, &["switch", "shop-back"]);
     assert_eq!(accounts(&standby, OLD, USERS), accounts(&standby, NEW, USERS));
-    assert!(is_locked(&standby, OLD, "early"));
+    assert!(!exists(&standby, OLD, "early"));
 
     standby.await_objects("shop", "on the target: 4 accounts");
     sites.on_source(&[
@@ -57,10 +57,9 @@ fn second_takeover_follows_the_changes_to_accounts() {
     standby.await_objects("shop", "stored for a takeover: 1 trigger, 3 accounts");
     sites.set_cut(true);
     let text = standby.run(NEW, &PROMOTE);
-    assert!(text.contains("locked by the takeover: account late@%"), "{text}");
+    assert!(text.contains("dropped or revoked account late@%"), "{text}");
     assert_eq!(accounts(&standby, NEW, USERS), accounts(&standby, OLD, USERS));
-    assert!(is_locked(&standby, NEW, "late"));
-    assert_eq!(accounts(&standby, NEW, "'late'"), [""; 0]);
+    assert!(!exists(&standby, NEW, "late"));
 }
 
 #[test]
@@ -81,13 +80,13 @@ fn p15_account_with_other_uses_on_the_target_is_reported_instead_of_replaced() {
     let changes = [
         "DROP USER gone",
         "REVOKE DELETE ON {}.* FROM monitor",
-        "ALTER USER rotated IDENTIFIED BY 'second'",
+        "ALTER USER rotated IDENTIFIED WITH caching_sha2_password BY 'second'",
     ];
     sites.on_source(&["DROP VIEW {}.by_root", "DROP USER kept"]);
     sites.on_source(&changes);
     let status = standby.await_status(NEW, "shop", "every difference is reported", |status| {
         let obstacle = status["takeover_obstacle"].to_string();
-        ["gone@%, account kept@%", "it has DELETE", "another password hash"]
+        ["gone@%, account kept@%", "it has DELETE", "its password, lock"]
             .iter()
             .all(|words| obstacle.contains(words))
     });
@@ -135,7 +134,7 @@ fn p13_source_gains_nothing_outside_the_schemas_from_a_promotion_without_consent
     let text = standby.try_run(NEW, &PROMOTE).unwrap_err();
     for words in [
         "root@localhost has privileges outside the job's schemas",
-        "keep an administrator of the target from",
+        "keep another account of the target from",
     ] {
         assert!(text.contains(words), "{text}");
     }
@@ -155,8 +154,11 @@ fn account_that_is_locked_or_stricter_on_the_source_gains_no_privilege_on_the_ta
         sites.on_site(NEW, &[&create]);
         sites.on_source(&[&format!("{create} {clause}"), &format!("GRANT DELETE ON {{}}.* TO {user}")]);
     }
+    sites.on_site(NEW, &["CREATE USER stray", "GRANT SELECT ON {}.* TO stray"]);
     standby.start_job("accounts = true\n", &[]);
     standby.await_objects("shop", "3 accounts");
     sites.set_cut(true);
     standby.assert_refused(NEW, &PROMOTE, "account fired@%, account secure@%");
+    sites.on_site(NEW, &["DROP USER fired, secure"]);
+    assert!(standby.run(NEW, &PROMOTE).contains("only the target has account stray@%"));
 }

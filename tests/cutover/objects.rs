@@ -213,9 +213,13 @@ fn p15_forged_record_does_not_make_a_promotion_drop_a_program() {
             "INSERT INTO peer_meta.installed_object VALUES ('shop', 'procedure', '{}', 'local', '', '')",
         ],
     );
-    let text = standby.run(NEW, &PROMOTE);
+    standby.assert_refused(NEW, &PROMOTE, "has privileges outside the job's schemas");
+    let text = standby.run(NEW, &[&PROMOTE[..], &["--allow-stronger-definers"]].concat());
     sites.on_site(NEW, &["CALL {}.local()"]);
-    assert!(text.contains(&sites.expand("no longer has procedure {}.local")), "{text}");
+    assert!(
+        text.contains(&sites.expand("only the target has procedure {}.local")),
+        "{text}"
+    );
 }
 
 #[test]
@@ -287,14 +291,15 @@ fn job_neither_replaces_nor_drops_an_object_of_the_target() {
             .contains("could not take over")
             .then_some(())
     });
-    standby.assert_refused(NEW, &["promote", "shop", "--check"], "drop the object on the target first");
+    let check = ["promote", "shop", "--check", "--allow-stronger-definers"];
+    standby.assert_refused(NEW, &check, "drop the object on the target first");
 
     sites.on_site(NEW, &["DROP VIEW {}.edited"]);
     standby.await_status(NEW, "shop", "it is ready", |status| status["takeover_obstacle"].is_null());
     assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "3");
     let triggers = "SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'";
     assert_eq!(sites.site_text(NEW, triggers), "0");
-    standby.run(NEW, &["promote", "shop", "--check", "--allow-stronger-definers"]);
+    standby.run(NEW, &check);
 }
 
 #[test]

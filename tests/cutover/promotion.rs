@@ -366,17 +366,16 @@ fn promotion_abandons_a_switch_that_the_lost_site_has_begun() {
     standby.run(NEW, &["switch", "shop", "--prepare=target"]);
     standby.await_objects("shop", "as of");
     let hook = "until [ -e promoted ]; do sleep 0.1; done";
-    let mut switch = standby
-        .command(OLD, &["switch", "shop", "--exec-before", hook])
-        .spawn()
-        .unwrap();
+    let mut switch = standby.command(OLD, &["switch", "shop", "--exec-before", hook]);
+    let switch = switch.stderr(Stdio::piped()).spawn().unwrap();
     standby.await_status(NEW, "shop", "the switch waits", |status| status["switch"] == "ready");
     sites.set_cut(true);
     standby.run(NEW, &PROMOTE);
     sites.on_site(NEW, &["INSERT INTO {}.orders (item) VALUES ('new')"]);
     standby.reconnect();
     std::fs::write(standby.home.path().join("promoted"), "").unwrap();
-    assert!(!switch.wait().unwrap().success());
+    let refusal = String::from_utf8(switch.wait_with_output().unwrap().stderr).unwrap();
+    assert!(refusal.contains("already committed or aborted"), "{refusal}");
     standby.run(OLD, &["rejoin", "shop"]);
     standby.await_text(OLD, "SELECT GROUP_CONCAT(item) FROM {}.orders", "new");
     standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);

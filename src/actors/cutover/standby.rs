@@ -266,7 +266,7 @@ impl ObjectKeeper<'_> {
 
 fn caveats(objects: &ObjectSet, installed: &InstallReport) -> Vec<String> {
     let mut caveats = Vec::new();
-    if objects.has_unconfined_definer(|item| installed.inventory.is_pending(item)) {
+    if objects.has_unconfined_definer() {
         caveats.push("a promotion may need --allow-stronger-definers".to_owned());
     }
     if !installed.other_passwords.is_empty() {

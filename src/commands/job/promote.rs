@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::cutover::promotion::{object_notes, omissions};
-use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused};
+use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused, switch_refused};
 use peer_cluster::job_table::JobRecord;
 use peer_replication::cutover::failback::is_reversible;
 use peer_replication::cutover::{ServerCommand, StandbyState};
@@ -173,7 +173,9 @@ impl PeerCommand for Promote {
                     publish(peer, &record, &promotion).await?;
                 }
                 // The peer that drives such a switch may return with the old site.
-                for switch in promotion.superseded_switches(&record) {
+                for mut switch in promotion.superseded_switches(&record) {
+                    let rejoin = Action::job_command("rejoin", &[]).note("Run this in the old site.");
+                    switch.fault = Some(switch_refused(&self.job, "the target was promoted meanwhile", "", rejoin));
                     publish(peer, &record, &switch.abandoned()).await?;
                 }
                 if !record.has_cutover_hold() {

@@ -190,16 +190,6 @@ pub(crate) async fn inherited_by(session: &mut Session, account: &Account) -> Re
     Ok(privileges)
 }
 
-/// Whether a new account of this name could match the logins of an existing administrator.
-pub(crate) async fn may_shadow_administrator(session: &mut Session, name: &AccountName) -> Result<bool, Error> {
-    let sql = format!(
-        "SELECT user, host, 1 FROM mysql.user WHERE user = {} AND host <> {}",
-        quote::text(&name.user),
-        quote::text(&name.host)
-    );
-    Ok(name.user.is_empty() || privileges_of(session, &sql).await?.administrative().is_some())
-}
-
 /// Returns the privileges that the account's roles have on this server.
 pub(crate) async fn of_roles(session: &mut Session, account: &Account) -> Result<PrivilegeSet, Error> {
     let held = session.flavor().held_roles();

@@ -143,9 +143,15 @@ impl Account {
         self.definition.methods == other.definition.methods
     }
 
-    /// Whether both have the same TLS requirements, resource limits and password policy.
-    pub fn has_same_options(&self, other: &Self) -> bool {
-        self.definition.options == other.definition.options
+    /// Whether the two differ at most in their privileges and roles.
+    pub fn has_same_login(&self, other: &Self) -> bool {
+        let login = |account: &Self| Definition {
+            privileges: PrivilegeSet::default(),
+            roles: BTreeSet::new(),
+            default_roles: BTreeSet::new(),
+            ..account.definition.clone()
+        };
+        login(self) == login(other)
     }
 
     /// Returns 64 hexadecimal digits that change with anything that the account's statements contain.
@@ -352,7 +358,7 @@ impl Account {
         }
         if !self.has_same_credentials(actual) {
             remarks.push("the password hashes differ, possibly only in their salt, so test the login on the target".to_owned());
-        } else if !self.has_same_options(actual) {
+        } else if !self.has_same_login(actual) {
             remarks.push("its options differ, as SHOW CREATE USER reveals".to_owned());
         }
         Ok(remarks.join("; "))

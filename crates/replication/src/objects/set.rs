@@ -56,18 +56,14 @@ impl ObjectSet {
         inventory
     }
 
-    /// Whether the definer of one of these programs is not known to have privileges only on the job's schemas.
-    pub fn has_unconfined_definer(&self, is_chosen: impl Fn(&ItemName) -> bool) -> bool {
+    /// Whether the definer of some program is not known to have privileges only on the job's schemas.
+    pub fn has_unconfined_definer(&self) -> bool {
         let schemas: Vec<String> = self.schemas.keys().cloned().collect();
         let is_confined = |program: &Program| {
             let definer = self.definers.iter().find(|(name, _)| name == program.definer());
             definer.is_some_and(|(_, privileges)| privileges.iter().all(|own| own.outside(&schemas, &schemas).is_none()))
         };
-        !self
-            .programs
-            .iter()
-            .filter(|program| is_chosen(&program.item()))
-            .all(is_confined)
+        !self.programs.iter().all(is_confined)
     }
 
     /// Returns the accounts that use the schemas, but are not carried because they are administrators or roles.
@@ -159,7 +155,7 @@ impl InstallStage {
     }
 }
 
-/// The privileges that the definer of a new program may have on the target.
+/// The privileges that the definer of a program may have on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefinerLimit {
     /// Those that it has on the job's schemas on the source. A promotion uses this, because nobody can review a lost source.
@@ -181,8 +177,8 @@ impl DefinerLimit {
 pub enum Disposal {
     /// A program. See `InstallStage::precedes_takeover`.
     Dropped,
-    /// An account that has privileges only on the job's schemas. The stages that create accounts revoke them, and lock it.
-    Locked,
+    /// An account that has privileges only on the job's schemas. The stages that create accounts drop it.
+    DroppedByTakeover,
     Kept,
 }
 
@@ -193,7 +189,7 @@ pub struct InstallReport {
     pub created: Vec<ItemName>,
     /// The outdated programs and accounts of the target that this run has left for a later stage to replace.
     pub outdated: Vec<ItemName>,
-    /// The items of the target that the job has recorded, and that the source no longer has.
+    /// The target's recorded programs that the source no longer has, and its accounts that have no access on the source.
     pub obsolete: Vec<(ItemName, Disposal)>,
     /// The existing accounts of the target whose password hash is not the source's.
     pub other_passwords: Vec<ItemName>,
@@ -212,20 +208,17 @@ impl InstallReport {
         Some(format_items(items.map(|(item, _)| item))).filter(|list| !list.is_empty())
     }
 
-    /// Says what becomes of the obsolete items, in one sentence for each disposal.
-    pub fn obsolete_notes(&self) -> Vec<String> {
-        let note = |disposal| {
-            let items = self.disposed(disposal)?;
+    /// Says what becomes of the obsolete items with these disposals, in one sentence for each.
+    pub fn obsolete_notes(&self, disposals: &[Disposal]) -> Vec<String> {
+        let note = |disposal: &Disposal| {
+            let items = self.disposed(*disposal)?;
             Some(match disposal {
                 Disposal::Dropped => format!("Dropped on the target, as on the source: {items}."),
-                Disposal::Locked => format!("Without access on the source, and therefore locked by the takeover: {items}."),
-                Disposal::Kept => format!("Note: the source no longer has {items}. Drop each on the target if nothing needs it."),
+                Disposal::DroppedByTakeover => format!("The source has dropped or revoked {items}, so the takeover drops each."),
+                Disposal::Kept => format!("Note: only the target has {items}. Drop each there if nothing needs it."),
             })
         };
-        [Disposal::Dropped, Disposal::Locked, Disposal::Kept]
-            .into_iter()
-            .filter_map(note)
-            .collect()
+        disposals.iter().filter_map(note).collect()
     }
 
     /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges

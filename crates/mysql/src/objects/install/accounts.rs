@@ -1,4 +1,4 @@
-//! Creates, compares, replaces and locks accounts (docs/algorithms/objects.md#accounts). A new account whose grants fail is dropped again,
+//! Creates, compares, replaces and drops accounts (docs/algorithms/objects.md#accounts). A new account whose grants fail is dropped again,
 //! because with only some of its statements it may be stronger than the source's.
 
 use peer_replication::objects::{
@@ -99,7 +99,16 @@ async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<
     let actual = match accounts::read(run.session, wanted.account.name()).await? {
         Lookup::Found(actual) => actual,
         Lookup::Unreadable(reason) => return Ok(Err(format!("on the target, {reason}"))),
-        Lookup::Missing => return Ok(plan_creation(run, &mut wanted).await?.map(|()| Some(wanted))),
+        Lookup::Missing => {
+            let planned = plan_creation(run, &mut wanted).await?;
+            if planned.is_ok() && may_shadow_others(run, &wanted.account).await? {
+                run.report.needs_consent = true;
+                return Ok(Err(format!(
+                    "it could keep another account of the target from logging in; to create it all the same, add {CONSENT}"
+                )));
+            }
+            return Ok(planned.map(|()| Some(wanted)));
+        }
     };
     let is_confined = wanted.account.is_confined();
     let is_limited = is_confined && is_limited(run, &actual).await?;
@@ -114,6 +123,21 @@ async fn check(run: &mut Installation<'_>, original: &Account) -> Result<Result<
         wanted.on_target = TargetAccount::Existing(actual);
     }
     Ok(Ok(Some(wanted)))
+}
+
+/// Whether a job's new account could match the logins of an account that does not come from the source. The server prefers the account
+/// with the most specific host, even if it is anonymous.
+async fn may_shadow_others(run: &mut Installation<'_>, account: &Account) -> Result<bool, Error> {
+    if !account.is_confined() || run.has_consent() {
+        return Ok(false);
+    }
+    let user = &account.name().user;
+    let is_foreign = |other: &AccountName| {
+        let is_carried = run.objects.accounts.iter().any(|carried| carried.name() == other);
+        !is_carried && run.records.own(&ItemName::account(other)).is_none()
+    };
+    let existing = accounts::all(run.session).await?;
+    Ok(user.is_empty() || existing.iter().filter(|other| other.user == *user).any(is_foreign))
 }
 
 /// Whether the job has created the account or found it equivalent to the source's, and nobody has changed it since.
@@ -188,13 +212,6 @@ async fn obstacle(run: &mut Installation<'_>, account: &Account) -> Result<Optio
         run.report.needs_consent = true;
         return Ok(Some(format!(
             "it would share the privileges of its user name on the target: {gained}; to create it all the same, add {CONSENT}"
-        )));
-    }
-    // The server chooses the account with the most specific host, and prefers an anonymous one to a named one with a wider host.
-    if account.is_confined() && !run.has_consent() && accounts::may_shadow_administrator(run.session, account.name()).await? {
-        run.report.needs_consent = true;
-        return Ok(Some(format!(
-            "it could keep an administrator of the target from logging in; to create it all the same, add {CONSENT}"
         )));
     }
     // A role that the source calls harmless is not taken at its word.
@@ -368,25 +385,18 @@ async fn compare(run: &mut Installation<'_>, wanted: WantedAccount, actual: &Acc
     Ok(())
 }
 
-/// Says what the source has taken from an account that was equivalent on both servers; `None` if there is nothing, or if it never was.
-fn withdrawn(run: &Installation<'_>, wanted: &Account, actual: &Account) -> Option<String> {
-    let is_rotated = !wanted.has_same_credentials(actual) && wanted.plugins().eq(actual.plugins());
-    let password = is_rotated.then(|| "it has another password hash on the target".to_owned());
-    let excess = wanted.excess_of(actual, &run.job_schemas(), run.server);
-    let options = (!wanted.has_same_options(actual)).then(|| "it has other options on the target".to_owned());
-    excess.or(password).or(options).filter(|_| is_own(run, actual))
-}
-
 fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account) -> ItemResult {
     if !wanted.is_confined() {
         let reason = "the target has this account with another password, other options or other privileges; to copy the source's, \
             drop the account on the target first";
         return Err(reason.to_owned());
     }
-    if let Some(difference) = withdrawn(run, wanted, actual) {
+    let excess = wanted.excess_of(actual, &run.job_schemas(), run.server);
+    // The two were equivalent, so the difference is a change on the source, which must not be undone silently.
+    let login = (!wanted.has_same_login(actual)).then(|| "its password, lock, expiry or options differ".to_owned());
+    if let Some(difference) = excess.clone().or(login).filter(|_| is_own(run, actual)) {
         return Err(format!("{difference}; repeat the source's change on the target"));
     }
-    let excess = wanted.excess_of(actual, &run.job_schemas(), run.server);
     let is_pending = |kind, schema: &str, name: &str| run.report.inventory.is_pending(&ItemName::new(kind, schema, name));
     let remark = wanted.verify_substitute(actual, |object| match object {
         GrantObject::Table(schema, name) => !is_pending(ItemKind::View, schema, name),
@@ -398,46 +408,69 @@ fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account)
     Ok(remarks.collect::<Vec<_>>().join("; "))
 }
 
-/// Finds the job's accounts that have lost their access to its schemas on the source, but not on the target. Those that have no other use
-/// are locked, and the others fail.
-pub(super) async fn lock_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
-    let filter = ItemFilter::excluding(&run.objects.exclusions);
-    let mut items = run.records.own_items();
-    items.retain(|item| item.kind == ItemKind::Account && run.plan.is_permitted && run.objects.lacks(item));
-    for item in items {
-        let actual = match accounts::read(run.session, &AccountName::parse(&item.name)).await {
-            Ok(Lookup::Found(actual)) if actual.has_access_to(&run.job_schemas()) => actual,
-            Err(error) if !error.is_missing_privilege() => return Err(error),
-            _ => continue,
-        };
-        if !filter.selects(&item, None) {
-            run.report.inventory.insert(&item);
-            run.report.inventory.settle(&item, ItemOutcome::Excluded, String::new());
-        } else if !is_own(run, &actual) {
-            run.report.obsolete.push((item, Disposal::Kept));
-        } else if is_limited(run, &actual).await? {
-            if creates_accounts(run) {
-                lock(run, actual.name()).await?;
-            }
-            run.report.obsolete.push((item, Disposal::Locked));
-        } else {
-            let reason = "only on the target, it has access to the job's schemas; drop or lock it there, or revoke that access";
-            run.report.inventory.insert(&item);
-            run.fail(&item, reason);
+/// Handles the target's accounts that have access to the job's schemas, but that the source's objects do not include. A recorded one is
+/// dropped, or fails. Any other is only named.
+pub(super) async fn drop_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
+    if run.objects.users.is_none() || !run.plan.is_permitted {
+        return Ok(());
+    }
+    let schemas = run.job_schemas();
+    let listed = async {
+        Ok::<_, Error>((
+            accounts::all(run.session).await?,
+            accounts::of_applications(run.session, &schemas, &[]).await?,
+        ))
+    };
+    let (all, applications) = match listed.await {
+        Err(error) if error.is_missing_privilege() => return Ok(()),
+        listed => listed?,
+    };
+    for name in all {
+        let item = ItemName::account(&name);
+        let is_candidate = run.records.own(&item).is_some() || applications.contains(&name);
+        let is_uncarried = run.objects.lacks(&item) || run.objects.uncarried_users().any(|user| *user == item);
+        if is_candidate
+            && is_uncarried
+            && run.plan.job_user != Some(&name.user)
+            && let Lookup::Found(actual) = accounts::read(run.session, &name).await?
+            && actual.has_access_to(&schemas)
+        {
+            dispose(run, item, &actual).await?;
         }
     }
     Ok(())
 }
 
-/// The privileges are revoked too, because a failback job would carry them to the old source.
-async fn lock(run: &mut Installation<'_>, name: &AccountName) -> Result<(), Error> {
-    let quoted = name.quoted(run.server);
-    let sql = format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {quoted}; ALTER USER {quoted} ACCOUNT LOCK");
-    run.session.execute(sql).await?;
-    // If the source grants it access again, it is replaced.
-    if let Lookup::Found(locked) = accounts::read(run.session, name).await? {
-        run.record(&locked.item(), locked.digest(), locked.digest()).await?;
+async fn dispose(run: &mut Installation<'_>, item: ItemName, actual: &Account) -> Result<(), Error> {
+    if !ItemFilter::excluding(&run.objects.exclusions).selects(&item, None) {
+        run.report.inventory.insert(&item);
+        run.report.inventory.settle(&item, ItemOutcome::Excluded, String::new());
+        return Ok(());
     }
+    let reason = match (run.objects.lacks(&item), is_own(run, actual), is_limited(run, actual).await?) {
+        (true, true, true) => {
+            if creates_accounts(run) {
+                run.session.execute(actual.drop_statement(run.server)).await?;
+                run.records.forget(run.session, &item).await?;
+            }
+            run.report.obsolete.push((item, Disposal::DroppedByTakeover));
+            return Ok(());
+        }
+        (true, true, false) => {
+            "only on the target, it has access to the job's schemas; drop or lock it there, or revoke that access"
+        }
+        (true, false, _) => {
+            run.report.obsolete.push((item, Disposal::Kept));
+            return Ok(());
+        }
+        (false, true, true) => {
+            "it has become an administrator or a role on the source, so update or drop it on the target yourself"
+        }
+        // An administrator on both servers, such as a former definer, or an account that an operator maintains.
+        (false, ..) => return Ok(()),
+    };
+    run.report.inventory.insert(&item);
+    run.fail(&item, reason);
     Ok(())
 }
 

@@ -205,6 +205,9 @@ impl ProgramInstaller<'_, '_> {
             }
             remarks.push(found + ", so the object cannot be used until you create that account");
         }
+        if let Some(refusal) = self.unconfined_definer(wanted.definer()).await? {
+            return Ok(refusal);
+        }
         let replaces = match programs::read(self.run.session, wanted.object()).await? {
             Lookup::Missing => false,
             Lookup::Unreadable(reason) => return Ok(Step::Withheld(format!("on the target, {reason}"))),
@@ -322,6 +325,17 @@ impl ProgramInstaller<'_, '_> {
         }
     }
 
+    /// Applies `DefinerLimit::JobSchemas`. That includes a program that already exists, because a new event could call it.
+    async fn unconfined_definer(&mut self, name: &AccountName) -> Result<Option<Step>, Error> {
+        if self.run.plan.definer_limit != DefinerLimit::JobSchemas {
+            return Ok(None);
+        }
+        let all_schemas: Vec<String> = self.collations.keys().cloned().collect();
+        let definer = self.definer(name).await?;
+        let outside = definer.and_then(|definer| definer.privileges.outside(&self.run.job_schemas(), &all_schemas));
+        Ok(outside.and_then(|_| self.consent_needed(&format!("its definer {name} has privileges outside the job's schemas"))))
+    }
+
     /// Returns why the definer on the target needs consent; `None` if it is no stronger than the one on the source.
     fn definer_risk(&self, original: &Program, name: &AccountName, on_target: Option<&Definer>) -> Option<String> {
         let on_source = self
@@ -334,12 +348,8 @@ impl ProgramInstaller<'_, '_> {
         match (on_target, on_source) {
             (Some(on_target), Some(on_source)) => {
                 let schemas: Vec<String> = self.collations.keys().cloned().collect();
-                if let Some(gained) = on_target.privileges.with_literal_schemas(&schemas).gained_over(&on_source) {
-                    return Some(format!("its definer {name} has more privileges on the target: {gained}"));
-                }
-                let is_confined = self.run.plan.definer_limit == DefinerLimit::JobSchemas;
-                let outside = on_target.privileges.outside(&self.run.job_schemas(), &schemas);
-                (is_confined && outside.is_some()).then(|| format!("its definer {name} has privileges outside the job's schemas"))
+                let gained = on_target.privileges.with_literal_schemas(&schemas).gained_over(&on_source)?;
+                Some(format!("its definer {name} has more privileges on the target: {gained}"))
             }
             (Some(on_target), None) if on_target.privileges.granted().next().is_none() => None,
             _ => Some(format!(
