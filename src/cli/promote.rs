@@ -11,8 +11,7 @@ use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{
-    AccountName, DefinerLimit, Disposal, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey,
-    format_items,
+    AccountName, DefinerLimit, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey, format_items,
 };
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::TransactionSet;
@@ -157,8 +156,12 @@ impl Promotion<'_> {
         if !report.outdated.is_empty() {
             self.log.add(format!("To be replaced: {}.", format_items(&report.outdated)));
         }
-        self.log
-            .extend(report.obsolete_notes(&[Disposal::DroppedByTakeover, Disposal::Kept]));
+        if !report.obsolete.is_empty() {
+            let items = format_items(&report.obsolete);
+            self.log.add(format!(
+                "Note: only the target has {items}. Drop each there if nothing needs it."
+            ));
+        }
         let is_application = |item: &&ItemName| AccountName::parse(&item.name).user != self.spec.source.endpoint.user;
         let uncarried = format_items(objects.uncarried_users().filter(is_application));
         if !uncarried.is_empty() {

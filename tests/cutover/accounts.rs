@@ -15,11 +15,6 @@ fn accounts(standby: &Standby, site: usize, users: &str) -> Vec<String> {
     standby.sites.runtime.block_on(read)
 }
 
-fn exists(standby: &Standby, site: usize, user: &str) -> bool {
-    let sql = format!("SELECT COUNT(*) FROM mysql.user WHERE user = '{user}'");
-    standby.sites.site_text(site, &sql) != "0"
-}
-
 #[test]
 #[ignore = "needs MySQL"]
 fn second_takeover_follows_the_changes_to_accounts() {
@@ -42,10 +37,15 @@ fn second_takeover_follows_the_changes_to_accounts() {
     standby.reconnect();
     standby.run(OLD, &["rejoin", "shop"]);
     standby.run(NEW, &["switch", "shop-back", "--prepare=source"]);
+    standby.assert_refused(
+        OLD,
+        &["switch", "shop-back", "--prepare=target"],
+        "account early@%: only on the target",
+    );
+    sites.on_source(&["DROP USER early"]);
     standby.run(OLD, &["switch", "shop-back", "--prepare=target"]);
     standby.run(OLD, &["switch", "shop-back"]);
     assert_eq!(accounts(&standby, OLD, USERS), accounts(&standby, NEW, USERS));
-    assert!(!exists(&standby, OLD, "early"));
 
     standby.await_objects("shop", "on the target: 4 accounts");
     sites.on_source(&[
@@ -56,10 +56,10 @@ fn second_takeover_follows_the_changes_to_accounts() {
     ]);
     standby.await_objects("shop", "stored for a takeover: 1 trigger, 3 accounts");
     sites.set_cut(true);
-    let text = standby.run(NEW, &PROMOTE);
-    assert!(text.contains("dropped or revoked account late@%"), "{text}");
+    standby.assert_refused(NEW, &PROMOTE, "account late@%: only on the target");
+    sites.on_site(NEW, &["DROP USER late"]);
+    standby.run(NEW, &PROMOTE);
     assert_eq!(accounts(&standby, NEW, USERS), accounts(&standby, OLD, USERS));
-    assert!(!exists(&standby, NEW, "late"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName};
 use peer_replication::job::document::to_document;
 use peer_replication::job::{JobSpec, SinkStatus, StartPoint, Task};
-use peer_replication::objects::{Disposal, InstallReport, InstallStage, ItemOutcome, format_items};
+use peer_replication::objects::{InstallReport, InstallStage, ItemOutcome, format_items};
 use peer_replication::stream::{PositionForm, TransactionSet};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -166,8 +166,10 @@ impl Driver<'_> {
     /// Creates everything but the triggers, and stores the objects on the target, so that the rest needs the source no more.
     async fn migrate_objects(&mut self) -> Result<(), Diagnostic> {
         let (objects, report) = self.servers.migrate(&self.state, InstallStage::Preparation).await?;
-        for note in report.obsolete_notes(&[Disposal::Dropped]) {
-            self.note(note).await;
+        if !report.dropped.is_empty() {
+            let dropped = format_items(&report.dropped);
+            self.note(format!("Dropped on the target, as on the source: {dropped}."))
+                .await;
         }
         self.note_created(&report).await;
         require_verified(&self.spec.name, &report)?;

@@ -10,7 +10,7 @@ use peer_replication::diagnostic::{Action, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, StartPoint, TableCopyState, Task};
 use peer_replication::objects::{
-    Disposal, InstallStage, Inventory, ItemFilter, ItemKind, ItemOutcome, ObjectKind, ObjectSelector, ServerObject, format_items,
+    InstallStage, Inventory, ItemFilter, ItemKind, ItemOutcome, ObjectKind, ObjectSelector, ServerObject, format_items,
 };
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
@@ -547,9 +547,6 @@ impl Readiness<'_> {
             ));
         }
         self.cutover.steps.extend(report.inventory.details(ItemOutcome::Verified));
-        self.cutover
-            .steps
-            .extend(report.obsolete_notes(&[Disposal::DroppedByTakeover]));
         self.check_exclusions(&report.inventory);
         self.target_settings.extend(
             report

@@ -13,7 +13,7 @@ use peer_replication::cutover::ServerReply;
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::objects::{DefinerLimit, Disposal, InstallReport, InstallStage, ObjectSet, SealKey, format_items};
+use peer_replication::objects::{DefinerLimit, InstallReport, InstallStage, ObjectSet, SealKey, format_items};
 use peer_replication::stream::TransactionSet;
 use peer_schema::printable::shortened;
 use tokio::time::{Instant, sleep, timeout};
@@ -233,8 +233,8 @@ impl ObjectKeeper<'_> {
         for item in &installed.created {
             info!(job = %self.job, object = %item, "created an object on the target");
         }
-        if let Some(objects) = installed.disposed(Disposal::Dropped) {
-            info!(job = %self.job, objects, "dropped objects on the target");
+        for item in &installed.dropped {
+            info!(job = %self.job, object = %item, "dropped an object on the target");
         }
         let is_published = self
             .publish(|report| {
@@ -273,10 +273,8 @@ fn caveats(objects: &ObjectSet, installed: &InstallReport) -> Vec<String> {
         let accounts = format_items(&installed.other_passwords);
         caveats.push(format!("another password hash on the target: {accounts}"));
     }
-    caveats.extend(
-        installed
-            .disposed(Disposal::Kept)
-            .map(|items| format!("only on the target: {items}")),
-    );
+    if !installed.obsolete.is_empty() {
+        caveats.push(format!("only on the target: {}", format_items(&installed.obsolete)));
+    }
     caveats
 }

@@ -28,4 +28,4 @@ pub use privilege::{
 pub use program::{Program, ProgramContext, SavedProgram};
 pub use sealed::{PackedObjects, SealKey};
 pub use selection::{ObjectSelector, may_change_objects};
-pub use set::{DefinerLimit, Disposal, InstallReport, InstallStage, ObjectSet};
+pub use set::{DefinerLimit, InstallReport, InstallStage, ObjectSet};

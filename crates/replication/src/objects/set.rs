@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Action, Side};
 use crate::job::JobSpec;
 use crate::objects::account::Account;
-use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome, format_items};
+use crate::objects::inventory::{Inventory, ItemFilter, ItemKind, ItemName, ItemOutcome};
 use crate::objects::name::{AccountName, ServerObject};
 use crate::objects::privilege::PrivilegeSet;
 use crate::objects::program::Program;
@@ -172,16 +172,6 @@ impl DefinerLimit {
     }
 }
 
-/// What becomes of an obsolete item on the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Disposal {
-    /// A program. See `InstallStage::precedes_takeover`.
-    Dropped,
-    /// An account that has privileges only on the job's schemas. The stages that create accounts drop it.
-    DroppedByTakeover,
-    Kept,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallReport {
     pub inventory: Inventory,
@@ -189,8 +179,10 @@ pub struct InstallReport {
     pub created: Vec<ItemName>,
     /// The outdated programs and accounts of the target that this run has left for a later stage to replace.
     pub outdated: Vec<ItemName>,
-    /// The target's recorded programs that the source no longer has, and its accounts that have no access on the source.
-    pub obsolete: Vec<(ItemName, Disposal)>,
+    /// The programs that this run has dropped. See `InstallStage::precedes_takeover`.
+    pub dropped: Vec<ItemName>,
+    /// What only the target has, and keeps: recorded programs, and accounts with access to the job's schemas.
+    pub obsolete: Vec<ItemName>,
     /// The existing accounts of the target whose password hash is not the source's.
     pub other_passwords: Vec<ItemName>,
     /// Whether an item has failed only because `log_bin_trust_function_creators` is off.
@@ -202,25 +194,6 @@ pub struct InstallReport {
 }
 
 impl InstallReport {
-    /// Lists the obsolete items with this disposal; `None` if there are none.
-    pub fn disposed(&self, disposal: Disposal) -> Option<String> {
-        let items = self.obsolete.iter().filter(|(_, own)| *own == disposal);
-        Some(format_items(items.map(|(item, _)| item))).filter(|list| !list.is_empty())
-    }
-
-    /// Says what becomes of the obsolete items with these disposals, in one sentence for each.
-    pub fn obsolete_notes(&self, disposals: &[Disposal]) -> Vec<String> {
-        let note = |disposal: &Disposal| {
-            let items = self.disposed(*disposal)?;
-            Some(match disposal {
-                Disposal::Dropped => format!("Dropped on the target, as on the source: {items}."),
-                Disposal::DroppedByTakeover => format!("The source has dropped or revoked {items}, so the takeover drops each."),
-                Disposal::Kept => format!("Note: only the target has {items}. Drop each there if nothing needs it."),
-            })
-        };
-        disposals.iter().filter_map(note).collect()
-    }
-
     /// Names the failed items, with what the operator can do; `None` if none has failed. `preparation` gives the target the privileges
     /// and settings that it lacks, if it can.
     pub fn refusal(&self, preparation: Option<Action>) -> Option<(String, Action)> {

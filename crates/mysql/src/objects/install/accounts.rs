@@ -1,9 +1,8 @@
-//! Creates, compares, replaces and drops accounts (docs/algorithms/objects.md#accounts). A new account whose grants fail is dropped again,
+//! Creates, compares and replaces accounts (docs/algorithms/objects.md#accounts). A new account whose grants fail is dropped again,
 //! because with only some of its statements it may be stronger than the source's.
 
 use peer_replication::objects::{
-    Account, AccountName, Disposal, GrantObject, InstallStage, ItemFilter, ItemKind, ItemName, ItemOutcome, ItemResult,
-    ObjectNeed,
+    Account, AccountName, GrantObject, InstallStage, ItemFilter, ItemKind, ItemName, ItemOutcome, ItemResult, ObjectNeed,
 };
 use peer_schema::printable::one_line;
 use peer_schema::quote;
@@ -408,9 +407,9 @@ fn verify_substitute(run: &Installation<'_>, wanted: &Account, actual: &Account)
     Ok(remarks.collect::<Vec<_>>().join("; "))
 }
 
-/// Handles the target's accounts that have access to the job's schemas, but that the source's objects do not include. A recorded one is
-/// dropped, or fails. Any other is only named.
-pub(super) async fn drop_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
+/// Reports the target's accounts that have access to the job's schemas, but that the source's objects do not include. None is dropped,
+/// because it may be a definer elsewhere, or the only copy of an account that was excluded from a promotion.
+pub(super) async fn report_obsolete(run: &mut Installation<'_>) -> Result<(), Error> {
     if run.objects.users.is_none() || !run.plan.is_permitted {
         return Ok(());
     }
@@ -435,43 +434,29 @@ pub(super) async fn drop_obsolete(run: &mut Installation<'_>) -> Result<(), Erro
             && let Lookup::Found(actual) = accounts::read(run.session, &name).await?
             && actual.has_access_to(&schemas)
         {
-            dispose(run, item, &actual).await?;
+            judge_obsolete(run, item, &actual);
         }
     }
     Ok(())
 }
 
-async fn dispose(run: &mut Installation<'_>, item: ItemName, actual: &Account) -> Result<(), Error> {
+fn judge_obsolete(run: &mut Installation<'_>, item: ItemName, actual: &Account) {
     if !ItemFilter::excluding(&run.objects.exclusions).selects(&item, None) {
         run.report.inventory.insert(&item);
         run.report.inventory.settle(&item, ItemOutcome::Excluded, String::new());
-        return Ok(());
+        return;
     }
-    let reason = match (run.objects.lacks(&item), is_own(run, actual), is_limited(run, actual).await?) {
-        (true, true, true) => {
-            if creates_accounts(run) {
-                run.session.execute(actual.drop_statement(run.server)).await?;
-                run.records.forget(run.session, &item).await?;
-            }
-            run.report.obsolete.push((item, Disposal::DroppedByTakeover));
-            return Ok(());
-        }
-        (true, true, false) => {
-            "only on the target, it has access to the job's schemas; drop or lock it there, or revoke that access"
-        }
-        (true, false, _) => {
-            run.report.obsolete.push((item, Disposal::Kept));
-            return Ok(());
-        }
-        (false, true, true) => {
+    let reason = match (run.objects.lacks(&item), is_own(run, actual)) {
+        (true, true) => "only on the target, it has access to the job's schemas; drop or lock it there, or revoke that access",
+        (true, false) => return run.report.obsolete.push(item),
+        (false, true) if actual.privileges().administrative().is_none() => {
             "it has become an administrator or a role on the source, so update or drop it on the target yourself"
         }
         // An administrator on both servers, such as a former definer, or an account that an operator maintains.
-        (false, ..) => return Ok(()),
+        (false, _) => return,
     };
     run.report.inventory.insert(&item);
     run.fail(&item, reason);
-    Ok(())
 }
 
 async fn discard(run: &mut Installation<'_>, wanted: &WantedAccount, mut reason: String) -> Result<(), Error> {

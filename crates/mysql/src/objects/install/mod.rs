@@ -71,7 +71,7 @@ pub async fn install(session: &mut Session, objects: &ObjectSet, plan: InstallPl
     let accounts = accounts::create(&mut run).await?;
     programs::install(&mut run).await?;
     accounts::complete(&mut run, accounts).await?;
-    accounts::drop_obsolete(&mut run).await?;
+    accounts::report_obsolete(&mut run).await?;
     Ok(run.report)
 }
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use peer_replication::objects::{
-    AccountName, DefinerLimit, Disposal, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed,
-    Privilege, Program,
+    AccountName, DefinerLimit, GrantObject, InstallStage, ItemKind, ItemName, ItemOutcome, ObjectKind, ObjectNeed, Privilege,
+    Program,
 };
 use peer_schema::quote;
 
@@ -169,9 +169,10 @@ impl ProgramInstaller<'_, '_> {
             if drops {
                 self.run.records.forget(self.run.session, &item).await?;
             }
-            if is_obsolete {
-                let disposal = if drops { Disposal::Dropped } else { Disposal::Kept };
-                self.run.report.obsolete.push((item, disposal));
+            match (is_obsolete, drops) {
+                (true, true) => self.run.report.dropped.push(item),
+                (true, false) => self.run.report.obsolete.push(item),
+                (false, _) => {}
             }
         }
         Ok(lock_timeout)
