@@ -67,6 +67,28 @@ fn cascade_or_truncate_in_transit_is_not_undone() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn orphan_that_is_still_equal_on_both_sites_gets_the_cascade_in_transit() {
+    let sites = TestCluster::builder("resyncorphan").site_tables().one_peer().build();
+    sites.on_source(&[
+        "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.t (id) ON DELETE CASCADE)",
+        "INSERT INTO {}.t VALUES (1, 'a')",
+    ]);
+    let sites = start_pair(sites);
+    sites.cli(&["stop", "0-1", "--fence"]);
+    sites.on_site(0, &["DELETE FROM {}.t WHERE id = 1"]);
+    sites.on_site(1, &["INSERT INTO {}.child VALUES (1)"]);
+    sites.await_job_state("1-0", "failed");
+    sites.cli(&["resync", "1-0", "--wins", "source", "--yes"]);
+    TestCluster::await_job(sites.peers.any(), "1-0", "the job has compared the table", |status| {
+        status["caught_up"] == true || status.to_string().contains("to reach the source")
+    });
+    sites.cli(&["resume", "0-1"]);
+    await_up_to_date(&sites, "1-0");
+    assert_eq!(sites.settled_row_count("child"), 0);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn purged_log_of_one_site_stops_only_the_job_that_reads_it() {
     let sites = start_pair(
         TestCluster::builder("resyncgap")

@@ -19,6 +19,7 @@ use crate::session::Session;
 use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::conflicts::local_writes::{ChangeKind, LocalWrites};
 use crate::sink::conflicts::row_search::stored_values;
+use crate::sink::conflicts::stale_tables::StaleTables;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
 use crate::sink::target_tables::TargetTables;
 
@@ -30,16 +31,18 @@ pub(super) struct LockedParents<'a> {
 }
 
 impl<'a> LockedParents<'a> {
+    /// Leaves out the tables whose rows will all be compared later.
     pub(super) async fn lock(
         session: &mut Session,
         group: &'a Group,
         tables: &'a TargetTables,
         progress: &CommittedProgress,
+        stale: &StaleTables,
     ) -> Result<Self, Error> {
         let are_traceable = group.changes_in_order().all(|(_, change)| is_traceable(change));
         let mut locked = Vec::new();
         for search in searches(group, tables)? {
-            if progress.resyncing(search.child).is_none() {
+            if !stale.awaits_comparison(progress, search.child)? {
                 let has_parents = !search.lacks_parent(session).await? && are_traceable && search.has_unique_keys();
                 locked.push((search, has_parents));
             }

@@ -216,7 +216,7 @@ impl<'a> ConflictResolver<'a> {
         session
             .execute(&lock_statements(group, self.tables, session.limits())?)
             .await?;
-        let parents = LockedParents::lock(session.session(), group, self.tables, progress).await?;
+        let parents = LockedParents::lock(session.session(), group, self.tables, progress, &self.state.stale).await?;
         local.catch_up(&mut *owner.control().await?).await?;
         if local.collides(group).await? || parents.find_orphaned_table(session.session(), local).await?.is_some() {
             Err(GroupFailure::NEEDS_REPLAY)
@@ -231,7 +231,7 @@ impl<'a> ConflictResolver<'a> {
             return Ok(());
         };
         let (owner, session, progress) = self.committer.split().await?;
-        let parents = LockedParents::lock(session.session(), group, self.tables, progress).await?;
+        let parents = LockedParents::lock(session.session(), group, self.tables, progress, &self.state.stale).await?;
         if parents.is_empty() {
             return Ok(());
         }
@@ -372,7 +372,7 @@ impl<'a> ConflictResolver<'a> {
             self.apply_row_by_row(rows, SourceTransaction::for_copy(), next, 0).await?
         };
         if is_done {
-            self.tables.update_outside_rows(self.committer.committed().get());
+            self.tables.follow_progress(self.committer.committed().get());
         }
         Ok(seq)
     }
@@ -464,6 +464,13 @@ impl<'a> ConflictResolver<'a> {
             }
             ReplayedRows::Streamed(group) => group,
         };
+        // Resolving a conflict may change other rows than those of the group.
+        for effect in &group.tables {
+            let table = self.tables.get(effect.table)?;
+            if table.rebuild.is_some() {
+                return Err(Error::StartOver(StartOver::RebuildFailed(table.sql.name().clone())));
+            }
+        }
         self.state
             .replayed_gtid
             .extend(group.parts.last().map(|part| part.gtid.to_string()));

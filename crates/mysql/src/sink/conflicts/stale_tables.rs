@@ -16,11 +16,14 @@ use peer_schema::table::{Column, ResyncCommand, SchemaId, TableSchema};
 
 use crate::error::Error;
 use crate::schema::inspect;
+use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::committer::Committer;
 use crate::sink::tables::contracts;
 use crate::sink::tables::shared::has_rows_where;
 use crate::source::chunks::chunk_reader::filter_sql;
 use crate::source::chunks::key_range;
+
+const ALL_ROWS: &str = "TRUE";
 
 #[derive(Clone, Debug)]
 pub(crate) struct StaleTable {
@@ -75,7 +78,7 @@ impl StaleTable {
             .await?
             .unwrap_or_default();
         let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
-            None => "TRUE".to_owned(),
+            None => ALL_ROWS.to_owned(),
             cursor => rows_after(&table, cursor.as_ref())?,
         };
         let foreign = ForeignParts::new(&source, &current, &[&table.definition]);
@@ -184,6 +187,17 @@ impl StaleTables {
             entry.insert(StaleTable::load(committer, id).await?);
         }
         Ok(self.tables.get_mut(&id).expect("it was just inserted"))
+    }
+
+    /// Whether the table is being resynchronized, and none of its rows has been compared yet.
+    pub(crate) fn awaits_comparison(&self, progress: &CommittedProgress, id: SchemaId) -> Result<bool, Error> {
+        let Some(id) = progress.resyncing(id) else {
+            return Ok(false);
+        };
+        Ok(match self.tables.get(&id) {
+            Some(table) => table.unsummarized == ALL_ROWS,
+            None => progress.get().copy[progress.copy_at(id)?].cursor.is_none(),
+        })
     }
 
     /// Forgets a table whose resynchronization has ended or begins again.

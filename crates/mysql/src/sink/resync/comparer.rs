@@ -88,7 +88,17 @@ impl Comparer {
         });
         let stale = stale.await?;
         let marked = match &step.content {
-            StepContent::Summary(sums) => self.compare_summary(chunk, sums, &stale, target).await?,
+            StepContent::Summary(sums) => {
+                let marked = self.compare_summary(chunk, sums, &stale, target).await?;
+                // A row that both sites have may be an orphan, which the cascade will remove only from the source.
+                if !target.committer().committed().table(chunk.table)?.cascades.is_empty() {
+                    target
+                        .resolver()
+                        .require_no_change_in_transit(chunk.table, ChangeKind::Unlogged, step.acknowledged.as_ref())
+                        .await?;
+                }
+                marked
+            }
             StepContent::Listing { differing, rows } => {
                 let listing = ListingMatch::new(chunk.buckets, differing, rows);
                 self.compare_listing(step, listing, &stale, target).await?
