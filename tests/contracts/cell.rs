@@ -134,10 +134,12 @@ impl Cell {
                 "INSERT INTO {{}}.t SET id = {FOREIGN}, v = 'foreign', n = 122{site}"
             )]);
         }
-        self.cluster.on_target(&[
-            "ALTER TABLE {}.t ADD note INT, ADD KEY own (v, id)",
-            "UPDATE {}.t SET note = 200 + id",
-        ]);
+        self.cluster.on_target(&["ALTER TABLE {}.t ADD KEY own (v, id)"]);
+        // A table with a column of its own is altered in place.
+        if self.tenancy.decide(self.event) != Reaction::Rebuild {
+            self.cluster
+                .on_target(&["ALTER TABLE {}.t ADD note INT", "UPDATE {}.t SET note = 200 + id"]);
+        }
         if self.event == TableEvent::ExchangePartition {
             self.cluster
                 .on_target(&["ALTER TABLE {}.other ADD note INT, ADD KEY own (v, id)"]);
@@ -208,12 +210,24 @@ impl Cell {
         match self.event {
             _ if self.has_stopped => Reaction::Stop,
             _ if self.cluster.peers.any().log().contains("the new copy has replaced the table") => Reaction::Stage,
+            E::OnlineChange
+                if self
+                    .cluster
+                    .peers
+                    .any()
+                    .log()
+                    .contains("the rebuilt table has replaced the table") =>
+            {
+                Reaction::Rebuild
+            }
             E::NarrowColumn => applied_if(self.column_type("v") == "varchar(3) NO"),
             E::ConvertColumn => applied_if(self.column_type("n") == "varchar(9) YES"),
             E::DropColumn | E::LoseColumn => applied_if(self.column_type("n").is_empty()),
             E::SurplusRow | E::NarrowRule => of_row,
             _ if is_resynced => Reaction::Resync,
-            E::SafeChange | E::UnsafeChange | E::RenameColumn | E::RedefineKey | E::RewriteKey => Reaction::Apply,
+            E::SafeChange | E::UnsafeChange | E::OnlineChange | E::RenameColumn | E::RedefineKey | E::RewriteKey => {
+                Reaction::Apply
+            }
             E::Truncate | E::DropTable
                 if of_row == Reaction::Apply && self.cluster.text(&servers().target, TABLE_IDS) == old_table_id =>
             {

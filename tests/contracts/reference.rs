@@ -17,6 +17,7 @@ fn heading(event: TableEvent) -> (&'static str, &'static str) {
     match event {
         TableEvent::SafeChange => ("Columns", "safe change"),
         TableEvent::UnsafeChange => ("Columns", "unsafe change"),
+        TableEvent::OnlineChange => ("Columns", "online change"),
         TableEvent::NarrowColumn => ("Columns", "narrowed"),
         TableEvent::ConvertColumn => ("Columns", "converted"),
         TableEvent::RenameColumn => ("Columns", "renamed"),

@@ -56,6 +56,14 @@ pub fn cause(cluster: &TestCluster, event: TableEvent) {
     match event {
         TableEvent::SafeChange => alter("ADD c INT NOT NULL AFTER id, ADD KEY (v)"),
         TableEvent::UnsafeChange => roll(&|table| alter_online(cluster, table, "CHANGE n m INT")),
+        TableEvent::OnlineChange => roll(&|table| {
+            begin_online_change(cluster, table, "MODIFY n BIGINT");
+            if table == "t" {
+                // A target that has never caught up with the tool has nothing to swap in.
+                cluster.await_applied();
+            }
+            end_online_change(cluster, table);
+        }),
         TableEvent::NarrowColumn => alter("MODIFY v VARCHAR(3) NOT NULL"),
         TableEvent::ConvertColumn => alter("MODIFY n VARCHAR(9)"),
         TableEvent::RenameColumn => alter("RENAME COLUMN n TO m"),
@@ -77,10 +85,23 @@ pub fn cause(cluster: &TestCluster, event: TableEvent) {
 
 /// Writes to the binary log what gh-ost does.
 pub fn alter_online(cluster: &TestCluster, table: &str, clause: &str) {
-    let script = format!(
-        "USE {{}}; create /* gh-ost */ table _{table}_gho like {table}; alter /* gh-ost */ table _{table}_gho {clause}; \
-         insert /* gh-ost */ ignore into _{table}_gho select * from {table} order by id; \
-         rename /* gh-ost */ table {table} to _{table}_del, _{table}_gho to {table}; drop /* gh-ost */ table _{table}_del"
-    );
-    cluster.on_source(&script.split("; ").collect::<Vec<_>>());
+    begin_online_change(cluster, table, clause);
+    end_online_change(cluster, table);
+}
+
+fn begin_online_change(cluster: &TestCluster, table: &str, clause: &str) {
+    cluster.on_source(&[
+        "USE {}",
+        &format!("create /* gh-ost */ table _{table}_gho like {table}"),
+        &format!("alter /* gh-ost */ table _{table}_gho {clause}"),
+    ]);
+}
+
+fn end_online_change(cluster: &TestCluster, table: &str) {
+    cluster.on_source(&[
+        "USE {}",
+        &format!("insert /* gh-ost */ ignore into _{table}_gho select * from {table} order by id"),
+        &format!("rename /* gh-ost */ table {table} to _{table}_del, _{table}_gho to {table}"),
+        &format!("drop /* gh-ost */ table _{table}_del"),
+    ]);
 }

@@ -746,6 +746,49 @@ fn batches_of_small_tables_hide_neither_a_rejected_row_nor_a_difference() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn comparison_on_several_connections_covers_every_range() {
+    let user = CopyUser::new("shares", &[]);
+    user.cluster.on_source(&[
+        "CREATE TABLE {}.large (id INT PRIMARY KEY, v INT)",
+        "INSERT INTO {}.large WITH RECURSIVE k (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM k WHERE n < 209) \
+         SELECT 210 * a.n + b.n, 0 FROM k a, k b",
+    ]);
+    user.follow_and_kill(|| {});
+    user.cluster
+        .run(&user.target, &["UPDATE {}.large SET v = 1 WHERE id % 10000 = 77"]);
+    assert_failure(user.copy(&[]), &["5 rows differ"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn comparison_finds_values_that_have_changed_places() {
+    let user = CopyUser::new("places", &[]);
+    for table in ["between_rows", "between_columns", "boundary", "untouched"] {
+        user.cluster.on_source(&[
+            &format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, a VARCHAR(9), b VARCHAR(9))"),
+            &format!("INSERT INTO {{}}.{table} VALUES (1, 'aa', 'bb'), (2, 'cc', 'dd')"),
+        ]);
+    }
+    user.follow_and_kill(|| {});
+    user.cluster.run(
+        &user.target,
+        &[
+            "UPDATE {}.between_rows SET a = IF(id = 1, 'cc', 'aa')",
+            "UPDATE {}.between_columns SET a = 'bb', b = 'aa' WHERE id = 1",
+            "UPDATE {}.boundary SET a = 'a', b = 'abb' WHERE id = 1",
+        ],
+    );
+    let output = user.command(&user.url(user.target), &["--json"]).output().unwrap();
+    let first_line = output.stdout.split(|byte| *byte == b'\n').next().unwrap();
+    let result: Value = serde_json::from_slice(first_line).unwrap_or_else(|_| panic!("{:?}", output_text(&output)));
+    let items = result["inventory"].as_array().unwrap().iter();
+    let failed = items.filter(|item| item["kind"] == "table" && item["outcome"] == "failed");
+    let failed: Vec<_> = failed.map(|item| item["name"].as_str().unwrap()).collect();
+    assert_eq!(failed, ["between_columns", "between_rows", "boundary"]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn wide_tables_and_invalid_strings_are_copied_to_a_target_with_small_packets() {
     let source = servers::start_series("5.7", "packets-old", &[]);
     let target = servers::start_series("8.4", "packets-new", &["--max-allowed-packet=256K"]);

@@ -131,12 +131,12 @@ fn kill_sink(cluster: &mut TestCluster) {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn only_large_multi_index_tables_defer_their_indexes() {
+fn only_large_tables_defer_their_indexes() {
     let cluster = copying(set_up_with("late", LARGE, LARGE), &["one"]);
     let reader = cluster.read_on_target("t");
     remove_rate_limit(&cluster);
     await_indexing(&cluster);
-    assert_eq!((indexes(&cluster, "one"), indexes(&cluster, "small")), (2, 3));
+    assert_eq!(indexes(&cluster, "small"), 3);
     drop(reader);
     // Bounded, because on a busy machine these writes alone can keep the job from catching up.
     for at in (1..=300).take_while(|_| cluster.status()["state"] != "streaming") {
@@ -147,7 +147,7 @@ fn only_large_multi_index_tables_defer_their_indexes() {
         ]);
     }
     end(&cluster);
-    assert_eq!(cluster.peers.any().log().matches("indexes built").count(), 1);
+    assert_eq!(cluster.peers.any().log().matches("indexes built").count(), 2);
 }
 
 #[test]

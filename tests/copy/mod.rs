@@ -5,6 +5,7 @@ mod command;
 mod deferred_indexes;
 mod definitions;
 mod generated_columns;
+mod large_tables;
 mod load_data;
 mod parallel_chunks;
 mod protocol;

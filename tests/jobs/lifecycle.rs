@@ -122,7 +122,7 @@ fn partitioned() -> (Side, Side) {
 }
 
 fn spec(target: &str, rate: u64) -> Value {
-    let mut document = json!({"name": "orders", "sink": {"host": target}, "apply": {"group_transactions": 1000}});
+    let mut document = json!({"name": "orders", "sink": {"host": target}, "apply": {"group_transactions": 10_000}});
     if rate > 0 {
         document["link"] = json!({"rate": format!("{rate} B/s")});
     }
@@ -373,7 +373,7 @@ fn set_creates_a_version_and_records_its_author() {
     let set = &view.events[0];
     assert_eq!((set.what.as_str(), set.by.as_deref()), ("set", Some("person at a")));
     assert_eq!(set.note.as_deref(), Some("link.rate = 10 MB/s, apply.group_transactions = 5"));
-    let changes = ["apply.group_transactions: 1000 -> 5", "link.rate: 0 -> 10 MB/s"];
+    let changes = ["apply.group_transactions: 10000 -> 5", "link.rate: 0 -> 10 MB/s"];
     assert_eq!(set.changes.as_deref(), Some(&changes.map(str::to_owned)[..]));
     assert!(set.in_force && set.kept);
     assert!(!view.events[1].in_force && view.events[1].kept);

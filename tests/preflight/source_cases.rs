@@ -270,6 +270,18 @@ fn tables(fixture: &CheckFixture) -> Vec<Case> {
             .spec(table(fixture, "k"))
             .warns("no key")
             .fixed(ServerRole::Source),
+        case("a large table without a key", "PEER1362")
+            .setup(
+                ServerRole::Source,
+                &[
+                    "CREATE TABLE {s}.k (v INT) ENGINE=MyISAM",
+                    "INSERT INTO {s}.k WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500) SELECT a.i FROM n a, n b",
+                    "ANALYZE TABLE {s}.k",
+                ],
+            )
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.k"])
+            .spec(table(fixture, "k"))
+            .warns("wait for roughly 2 s"),
         case("a trigger on the source", "PEER1809")
             .setup(
                 ServerRole::Source,

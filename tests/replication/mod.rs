@@ -14,6 +14,7 @@ mod large_transactions;
 mod load_data;
 mod parallel_apply;
 mod random_schema;
+mod read_ahead;
 mod relay_log;
 mod row_images;
 mod row_writes;

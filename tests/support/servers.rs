@@ -121,6 +121,20 @@ pub fn start_series_as(series: &str, role: Role, name: &str, flags: &[&str]) -> 
     launch(&["--server", series, "--as", role.word()], &folder_of(name), flags)
 }
 
+/// Starts a private target on which each page read and each sync takes a millisecond longer.
+pub fn start_with_slow_disk(name: &str, flags: &[&str]) -> Server {
+    let library = guard::folder().join(format!("{name}.so"));
+    let mut compiler = Command::new("cc");
+    compiler
+        .args(["-shared", "-fPIC", "-o"])
+        .arg(&library)
+        .arg(guard::script("lib/slow-disk.c"));
+    assert!(compiler.arg("-ldl").status().expect("a C compiler is installed").success());
+    let mut command = Command::new(guard::script("mysql"));
+    command.env("LD_PRELOAD", library).args(["--as", Role::Target.word()]);
+    launch_with(command, &folder_of(name), flags)
+}
+
 /// Stops a private server, lets `change` work on its data directory, and starts it again on the same port.
 pub fn while_stopped(name: &str, change: impl FnOnce(&Path)) {
     stop(name);
@@ -151,7 +165,12 @@ fn folder_of(name: &str) -> PathBuf {
 
 fn launch(kind: &[&str], folder: &Path, flags: &[&str]) -> Server {
     let mut command = Command::new(guard::script("mysql"));
-    command.args(kind).arg("start").arg(folder);
+    command.args(kind);
+    launch_with(command, folder, flags)
+}
+
+fn launch_with(mut command: Command, folder: &Path, flags: &[&str]) -> Server {
+    command.arg("start").arg(folder);
     if !flags.is_empty() {
         command.arg("--").args(flags);
     }

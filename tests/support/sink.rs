@@ -73,6 +73,7 @@ impl SinkHarness {
             spec,
             lag_before: None,
             restarts: 0,
+            event_count: 0,
             skips: Default::default(),
             resolve_request: None,
             committed_before: None,

@@ -158,6 +158,11 @@ impl<T> ByteReceiver<T> {
         self.peeked.is_none() && self.receiver.is_empty()
     }
 
+    /// Whether all senders are dropped. Items may still be waiting.
+    pub fn is_closed(&self) -> bool {
+        self.receiver.is_closed()
+    }
+
     pub fn depth(&self) -> Depth {
         Depth {
             bytes: self.bytes_max as usize - self.room.available_permits(),

@@ -5,10 +5,13 @@
 //! `peer_replication::copy::copy_state` merges these rows with those of the binlog, and compares keys as bytes.
 //! `peer_schema::row::layout` adds the null bitmap and length prefixes.
 
+use itertools::Itertools;
 use mysql_async::Value;
 use peer_schema::json::PARTS_MARK;
+use peer_schema::json::scalar_paths::ScalarPaths;
 use peer_schema::json::stored_text::VERBATIM;
 use peer_schema::json::text::{self, OPAQUE_CODE, TYPE_CODES};
+use peer_schema::json::tree::JsonTree;
 use peer_schema::quote;
 use peer_schema::row::{Key, Row, RowError, RowLayout, decimal};
 use peer_schema::table::{Column, ColumnKind, RowKey, Storage, TableSchema};
@@ -40,6 +43,54 @@ pub(crate) enum CanonicalError {
     },
     #[error(transparent)]
     Row(#[from] RowError),
+}
+
+/// What is known about the documents in a table's JSON columns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum JsonShapes {
+    #[default]
+    Unknown,
+    /// The paths that each JSON column has had so far.
+    Known(Vec<ScalarPaths>),
+    /// The documents are too varied, so the types of all their scalars are selected.
+    Varied,
+}
+
+impl JsonShapes {
+    /// Adds the paths of rows that `RowEncoder` has encoded.
+    pub(crate) fn learn(&mut self, table: &TableSchema, rows: &[Row]) {
+        let layout = RowLayout::new(table);
+        let columns: Vec<usize> = (0..layout.columns()).filter(|at| layout.is_json(*at)).collect();
+        let mut known = match std::mem::replace(self, Self::Varied) {
+            Self::Unknown => vec![ScalarPaths::default(); columns.len()],
+            Self::Known(known) => known,
+            Self::Varied => return,
+        };
+        for row in rows {
+            let Ok(values) = layout.values(row) else { return };
+            for (paths, at) in known.iter_mut().zip(&columns) {
+                if values[*at].is_some_and(|document| !JsonTree::decode(document).is_ok_and(|tree| paths.learn(&tree))) {
+                    return;
+                }
+            }
+        }
+        *self = Self::Known(known);
+    }
+}
+
+/// Returns `SELECT select_list rest`, but with only the value types at these paths, which are those of `JsonShapes::Known`.
+pub(crate) fn select_rows_at_paths(table: &TableSchema, flavor: Flavor, paths: &[ScalarPaths], rest: &str) -> String {
+    let mut paths = paths.iter();
+    let types = |document: &str| {
+        let paths = paths.next().map_or(&[][..], ScalarPaths::as_slice);
+        let type_at = |path| format!("IFNULL(JSON_TYPE(JSON_EXTRACT({document}, '{path}')), '')");
+        format!(
+            "CONCAT_WS(',', {})",
+            paths.iter().map(type_at).chain(["''".to_owned()]).join(", ")
+        )
+    };
+    let list = expressions(table, flavor, types, |at| !is_skipped(table, at));
+    format!("SELECT {} {rest}", list.join(", "))
 }
 
 /// Returns the SELECT list for the rows that `RowEncoder` expects: all columns, followed by the value types within each JSON
@@ -107,7 +158,7 @@ pub(crate) fn select_rows(table: &TableSchema, flavor: Flavor, rest: &str) -> St
 fn expressions(
     table: &TableSchema,
     flavor: Flavor,
-    types_of: impl Fn(&str) -> String,
+    mut types_of: impl FnMut(&str) -> String,
     is_wanted: impl Fn(usize) -> bool,
 ) -> Vec<String> {
     let columns = || table.columns.iter().enumerate();
@@ -218,6 +269,9 @@ pub(crate) struct RowEncoder<'a> {
     layout: RowLayout,
     scratch: Vec<u8>,
     ends: Vec<Option<usize>>,
+    /// Set for the rows of `select_rows_at_paths`.
+    paths: Option<&'a [ScalarPaths]>,
+    has_missed_type: bool,
 }
 
 impl<'a> RowEncoder<'a> {
@@ -228,7 +282,22 @@ impl<'a> RowEncoder<'a> {
             layout: RowLayout::new(table),
             scratch: Vec::new(),
             ends: Vec::new(),
+            paths: None,
+            has_missed_type: false,
         }
+    }
+
+    /// An encoder for the rows of `select_rows_at_paths`. They are valid only as long as `has_missed_type` is false.
+    pub(crate) fn at_paths(table: &'a TableSchema, paths: &'a [ScalarPaths]) -> Self {
+        Self {
+            paths: Some(paths),
+            ..Self::new(table)
+        }
+    }
+
+    /// Whether a document has had an ambiguous scalar at a path that was not selected.
+    pub(crate) fn has_missed_type(&self) -> bool {
+        self.has_missed_type
     }
 
     /// The canonical bytes of one row.
@@ -239,13 +308,21 @@ impl<'a> RowEncoder<'a> {
         self.scratch.clear();
         self.ends.clear();
         let mut types = values.iter().skip(self.table.columns.len());
+        let mut paths = self.paths.into_iter().flatten();
         for (column, value) in self.table.columns.iter().zip(values) {
-            let types = if column.kind == ColumnKind::Json { types.next() } else { None };
+            let is_json = column.kind == ColumnKind::Json;
+            let types = if is_json {
+                types.next().map(|types| (types, paths.next()))
+            } else {
+                None
+            };
             let end = if matches!(value, Value::NULL) {
                 None
             } else {
                 let expected = match types {
-                    Some(types) => encode_json(value, types, &mut self.scratch),
+                    Some((types, paths)) => {
+                        encode_json(value, types, paths, &mut self.scratch).map(|is_encoded| self.has_missed_type |= !is_encoded)
+                    }
                     None => encode_value(&column.kind, value, &mut self.scratch),
                 };
                 expected.map_err(|expected| type_mismatch(column, value, expected))?;
@@ -313,8 +390,8 @@ fn type_mismatch(column: &Column, value: &Value, expected: &'static str) -> Cano
     }
 }
 
-/// Appends a document as JSONB, or verbatim if the server stores it as text.
-fn encode_json(text: &Value, types: &Value, out: &mut Vec<u8>) -> Result<(), &'static str> {
+/// Appends a document as JSONB, or verbatim if the server stores it as text. Returns false if `paths` lacks one of its scalars.
+fn encode_json(text: &Value, types: &Value, paths: Option<&ScalarPaths>, out: &mut Vec<u8>) -> Result<bool, &'static str> {
     let types = match types {
         Value::Bytes(types) => types.as_slice(),
         // A document without scalars.
@@ -324,11 +401,17 @@ fn encode_json(text: &Value, types: &Value, out: &mut Vec<u8>) -> Result<(), &'s
     if types == NO_TYPES.as_bytes() {
         out.push(VERBATIM);
         out.extend_from_slice(text);
-        return Ok(());
+        return Ok(true);
     }
-    let tree = text::parse(text, types).map_err(|_| "a JSON document whose text matches the types of its values")?;
+    let parsed = match paths {
+        Some(paths) => text::parse_at_paths(text, paths, types),
+        None => text::parse(text, types).map(Some),
+    };
+    let Some(tree) = parsed.map_err(|_| "a JSON document whose text matches the types of its values")? else {
+        return Ok(false);
+    };
     out.extend_from_slice(&tree.encode());
-    Ok(())
+    Ok(true)
 }
 
 /// Appends the canonical bytes of one value; the error names what was expected.

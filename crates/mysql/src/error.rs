@@ -208,6 +208,9 @@ pub enum StartOver {
     ColumnsAltered(TableName),
     #[strum(to_string = "the read of a table without a key gave way to another session, and must begin again")]
     KeylessReadYielded,
+    /// The sink gives up the rebuild of this target table.
+    #[strum(to_string = "a change could not be applied to both {0} and its rebuilt table")]
+    RebuildFailed(TableName),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -472,6 +475,11 @@ impl Error {
     /// Returns whether the server or the account has reached its limit of connections.
     pub(crate) fn is_connection_limit(&self) -> bool {
         matches!(self.server_code(), Some(1040 | 1203 | 1226))
+    }
+
+    /// Returns whether a table cannot grow, because its disk or tablespace is full.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        matches!(self.server_code(), Some(1021 | 1114))
     }
 
     /// Returns whether this is a lock wait timeout or a deadlock, after which a retry may succeed.

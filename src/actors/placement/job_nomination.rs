@@ -322,6 +322,7 @@ impl JobNomination {
             last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
             began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
             restarts: record.restart,
+            event_count: record.event_count(),
             skips: record.current_skips(),
             resolve_request: ResolveRequest::of(record),
         })

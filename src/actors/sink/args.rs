@@ -77,6 +77,8 @@ pub struct SinkArgs {
     /// Number of restarts that operators have requested. If the job paused at a schema change, the next restart approves that
     /// change.
     pub restarts: u64,
+    /// See `JobRecord::event_count`.
+    pub event_count: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
     pub resolve_request: Option<ResolveRequest>,

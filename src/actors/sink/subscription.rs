@@ -103,6 +103,7 @@ pub(crate) async fn run<S: Sink>(
         spec,
         limits: LiveLimits::new(args.live.clone(), args.memory_bytes / 4),
         restarts: args.restarts,
+        event_count: args.event_count,
         skips: args.skips.clone(),
         resolve_request: args.resolve_request.clone(),
         cluster_id: args.request.cluster_id.clone(),

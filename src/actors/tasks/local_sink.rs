@@ -112,6 +112,7 @@ impl LocalSink {
                 .map(|_| last.as_ref().map(|last| last.applied.clone()).unwrap_or_default()),
             last_commit: last.as_ref().map(|last| (last.target_uuid.clone(), last.seq)),
             restarts: start.restarts,
+            event_count: start.event_count,
             skips: start.skips.clone(),
             resolve_request: start.resolve_request.clone(),
             rivals: start.rivals.clone(),

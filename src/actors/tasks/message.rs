@@ -45,6 +45,8 @@ pub struct StartSink {
     pub last: Option<Box<LastProgress>>,
     pub began: Option<Box<FirstCommit>>,
     pub restarts: u64,
+    /// See `JobRecord::event_count`.
+    pub event_count: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
     pub resolve_request: Option<ResolveRequest>,

@@ -52,7 +52,7 @@ fn minimal_job_gets_documented_defaults() {
         ApplySpec {
             connections: Default::default(),
             max_threads_running: Default::default(),
-            group_transactions: 1000,
+            group_transactions: 10_000,
             group_bytes: 8 << 20,
             check: RowCheck::Key,
         }
@@ -681,7 +681,7 @@ fn stored_job_is_its_job_file() {
         "tables": [{"schema": "shop", "table": "orders"}],
         "sink": {"host": "10.0.0.2", "port": 3306, "user": "apply", "password": "s3cret", "tls": "preferred", "on_conflict": "pause"},
         "link": {"rate": "3 MB/s"},
-        "apply": {"group_transactions": 1000, "group_bytes": "8 MiB", "check": "key"},
+        "apply": {"group_transactions": 10_000, "group_bytes": "8 MiB", "check": "key"},
     });
     assert_eq!(to_document(&spec), expected);
     assert_eq!(parse_job(&toml::to_string(&expected).expect("is TOML")), Ok(spec));

@@ -4,7 +4,7 @@ import { html, nothing } from '../vendor/lit-html.js';
 import { bytes, count, duration } from '../format.js';
 import { say } from '../words.js';
 
-const STAGE_OF = { source: 'read', rate_limit: 'send', link: 'send', target: 'apply' };
+const STAGE_OF = { source: 'read', rate_limit: 'send', link: 'send', target: 'apply', target_disk: 'apply' };
 
 export function stageLine({ source, sink, stages }, tone) {
   const stop = (key, place) => html`<li class="stop"><b>${say(key)}</b> <span>${place ?? '–'}</span></li>`;

@@ -72,6 +72,8 @@ export default {
   'do.link': 'Check bandwidth and packet loss between the sites.',
   'why.target': 'The bottleneck is writing to the target.',
   'do.target': 'Check the target’s load, disk and locks.',
+  'why.target_disk': 'The bottleneck is the target’s disk: the changed rows are not in its buffer pool.',
+  'do.target_disk': 'Enlarge the target’s buffer pool, or raise `apply.connections`.',
   'why.lock': 'The target is waiting for a lock held by session {session} of {account}.',
   'why.lock.likely': 'The target is waiting for a lock, probably held by session {session} of {account}.',
   'do.lock': 'Let that session finish, or run `{fix}` on the target.',

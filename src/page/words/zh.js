@@ -71,6 +71,8 @@ export default {
   'do.link': '检查站点间的带宽和丢包。',
   'why.target': '瓶颈在目标端写入。',
   'do.target': '检查目标端的负载、磁盘和锁。',
+  'why.target_disk': '瓶颈在目标端的磁盘：被修改的行不在缓冲池中。',
+  'do.target_disk': '增大目标端的缓冲池，或调高 `apply.connections`。',
   'why.lock': '目标端正在等待 {account} 的会话 {session} 持有的锁。',
   'why.lock.likely': '目标端正在等待锁，持有者可能是 {account} 的会话 {session}。',
   'do.lock': '等待该会话结束，或在目标端执行 `{fix}`。',

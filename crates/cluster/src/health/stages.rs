@@ -20,6 +20,8 @@ pub enum Bottleneck {
     /// The network between the two peers.
     Link,
     Target,
+    /// The target, because the rows that it changes are not in its buffer pool.
+    TargetDisk,
 }
 
 impl Bottleneck {
@@ -29,6 +31,7 @@ impl Bottleneck {
             Self::RateLimit => "the rate limit",
             Self::Link => "the network between the peers",
             Self::Target => "writing to the target",
+            Self::TargetDisk => "the target's disk",
         }
     }
 }
@@ -97,8 +100,13 @@ impl JobStages {
         let read = self.read.transactions;
         let send = self.send.transactions;
         let apply = self.apply.transactions;
-        if is_long(sink.target_wait) {
+        let target = if sink.details.waits_for_disk {
+            Bottleneck::TargetDisk
+        } else {
             Bottleneck::Target
+        };
+        if is_long(sink.target_wait) {
+            target
         } else if is_long(source.waits.rate) {
             Bottleneck::RateLimit
         } else if is_long(source.waits.link) || is_long(source.waits.credit) {
@@ -107,7 +115,7 @@ impl JobStages {
             Bottleneck::Source
         } else if apply > read.max(send) {
             // No queue is full yet, so choose the stage with the largest backlog.
-            Bottleneck::Target
+            target
         } else if send > read {
             Bottleneck::Link
         } else {
@@ -159,6 +167,15 @@ mod tests {
             let JobStages { read, send, apply, .. } = stages(0, positions, [0; 4]);
             assert_eq!([read, send, apply].map(|stage| stage.transactions), expected.map(Some));
         }
+    }
+
+    #[test]
+    fn slow_target_that_reads_from_its_disk_names_the_disk() {
+        let mut sink = SinkStatus::default();
+        sink.target_wait.percent = Some(100);
+        sink.details.waits_for_disk = true;
+        let stages = stages(BEHIND_MS, [900, 30, 20, 10], [0; 4]);
+        assert_eq!(stages.bottleneck(&SourceStatus::default(), &sink), Bottleneck::TargetDisk);
     }
 
     #[test]

@@ -339,6 +339,11 @@ impl JobRecord {
         JobId::new(self.name.clone(), self.incarnation)
     }
 
+    /// Returns a number that increases with every event of the job, such as a pause, a resume, a restart or an update.
+    pub fn event_count(&self) -> u64 {
+        self.vv.values().fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
     /// Whether a cut-over has stopped the job, so that an operator cannot resume it.
     pub fn has_cutover_hold(&self) -> bool {
         self.holds.values().any(|hold| hold.is_cutover)

@@ -245,6 +245,10 @@ impl SinkMeter {
         self.state.lock().status.details.writer_limit = limit;
     }
 
+    pub fn set_waits_for_disk(&self, waits_for_disk: bool) {
+        self.state.lock().status.details.waits_for_disk = waits_for_disk;
+    }
+
     /// Records whose locks the target is waiting for; `None` if there is no lock wait.
     pub fn lock_wait(&self, found: Option<LockWait>) {
         self.state.lock().lock_wait = found;
@@ -369,6 +373,7 @@ impl SinkMeter {
         state.causes.remove(&StallSource::SourceAddress);
         state.status.details.transaction = None;
         state.status.details.writer_limit = None;
+        state.status.details.waits_for_disk = false;
         state.work = None;
     }
 

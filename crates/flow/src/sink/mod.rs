@@ -141,6 +141,8 @@ pub struct ApplyJob {
     /// Number of restarts that operators have requested. If the job paused at a schema change, the next restart approves that
     /// change.
     pub restarts: u64,
+    /// A number that increases whenever the job is paused, resumed, restarted or updated, as of the start of the task.
+    pub event_count: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
     pub resolve_request: Option<ResolveRequest>,

@@ -10,6 +10,7 @@ pub(crate) mod connections;
 pub(super) mod log_coverage;
 pub(super) mod other_jobs;
 pub(super) mod pair;
+mod scan_time;
 mod selection;
 pub(super) mod settings;
 mod source_replicas;

@@ -4,6 +4,7 @@
 //! The facts about each table are sent to the target's side (`TableFacts`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use peer_replication::check::TableFacts;
 use peer_replication::check::finding::Check;
@@ -12,6 +13,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, S
 use peer_replication::job::JobSpec;
 use peer_replication::objects::{ItemKind, ObjectNeed, ObjectSelector};
 use peer_replication::scope::{SelectedTable, map_of};
+use peer_replication::text::format_time;
 use peer_schema::definition::TableDefinition;
 use peer_schema::definition::literal::Literal;
 use peer_schema::quote;
@@ -23,6 +25,7 @@ use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive, refused};
+use crate::preflight::scan_time::estimate_scan_time;
 use crate::preflight::selection::suggest_table;
 use crate::preflight::settings::global;
 use crate::schema::cascades;
@@ -72,7 +75,7 @@ pub(super) async fn check(
             readable = inspect::readable(session, &names).await?;
         }
         let known = readable.remove(&table.name);
-        let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
+        let Some(mut schema) = check_table(session, spec, &table.name, known, grants, findings).await? else {
             // If the job no longer selects the table, a migration has just dropped or renamed it. That is not a problem, so
             // remove the finding.
             if tables::chosen(session, spec)
@@ -248,6 +251,7 @@ fn facts(table: &TableSchema, spec: &JobSpec, collation: Option<String>) -> Tabl
 /// Returns the table's definition if the table can be replicated. `known` is the definition, if it was already read in bulk.
 async fn check_table(
     session: &mut Session,
+    spec: &JobSpec,
     name: &TableName,
     known: Option<TableSchema>,
     grants: &Grants,
@@ -288,16 +292,27 @@ async fn check_table(
     let table = tables.pop();
     findings.push(match table.as_ref().and_then(|table| table.key.as_ref()) {
         Some(key) => check.ok(format!("key {}", key.index)),
-        None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), check),
+        None => {
+            let wait = estimate_scan_time(session, spec, name).await?;
+            keyless(name, table.as_ref().map_or(&[], |table| &table.columns), wait, check)
+        }
     });
     Ok(table)
 }
 
-fn keyless(name: &TableName, columns: &[Column], check: Check<'_>) -> Diagnostic {
+fn keyless(name: &TableName, columns: &[Column], wait: Duration, check: Check<'_>) -> Diagnostic {
+    let found = if wait.is_zero() {
+        "no key".to_owned()
+    } else {
+        format!(
+            "no key, so all changes of the job wait for roughly {} whenever the table is copied or resynchronized",
+            format_time(wait)
+        )
+    };
     let fix = Action::sql(add_key(name, columns)).note(ADD_KEY_NOTE);
     let expected = "a primary key, or a unique key of NOT NULL columns; otherwise the table is copied as a single chunk and the \
         copy cannot be resumed";
-    check.warn("no key", expected, fix).into_advice()
+    check.warn(found, expected, fix).into_advice()
 }
 
 /// Checks for the LOCK TABLES privilege, which is needed to copy a keyless table that keeps changing.

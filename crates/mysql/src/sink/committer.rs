@@ -71,7 +71,7 @@ impl Committer {
         (&mut self.owner, &self.progress)
     }
 
-    pub(super) fn owner_ref(&self) -> &Owner {
+    pub(crate) fn owner_ref(&self) -> &Owner {
         &self.owner
     }
 

@@ -10,9 +10,10 @@ use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::JobSpec;
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::Progress;
+use peer_schema::sql::name::TableName;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
+use crate::error::{Error, StartOver};
 use crate::session::Session;
 use crate::sink::applier::Applier;
 use crate::sink::ddl::pending_indexes::relax_unique_keys;
@@ -93,7 +94,13 @@ impl Sink for Target {
             relax_unique_keys(*table, keys, self.committer()).await?;
             return Ok(StreamEnd::SchemaChanged);
         }
-
+        if let Some((table, error)) = error.and_then(|error| Some((failed_rebuild(error)?, error))) {
+            self.large().abort().await?;
+            if self.online_changes().give_up(table, &error.message()).await? {
+                report.meter().set_large_transaction(None);
+                return Ok(StreamEnd::SchemaChanged);
+            }
+        }
         if let Some(check) = error.and_then(|error| doubtful_checks::doubtful_check(error, &self.progress().tables)) {
             doubtful_checks::disable(self.committer().owner(), &check).await?;
             report.meter().set_large_transaction(None);
@@ -123,5 +130,14 @@ impl Sink for Target {
 
     async fn close(self) {
         self.disconnect().await;
+    }
+}
+
+/// Returns the target table whose rebuild, if it has one, may be the cause of `error`.
+fn failed_rebuild(error: &Error) -> Option<&TableName> {
+    match error {
+        Error::StartOver(StartOver::RebuildFailed(table)) => Some(table),
+        Error::Server { table, .. } if error.is_out_of_space() => table.as_deref(),
+        _ => None,
     }
 }

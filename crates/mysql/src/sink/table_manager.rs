@@ -48,7 +48,7 @@ impl<'a> TableManager<'a> {
     pub(crate) async fn register_tables(&mut self) -> Result<(), Error> {
         let (owner, progress) = self.committer.owner_and_progress();
         self.tables.register_all(owner, &progress.get().tables).await?;
-        self.tables.update_outside_rows(progress.get());
+        self.tables.follow_progress(progress.get());
         Ok(())
     }
 
@@ -56,14 +56,14 @@ impl<'a> TableManager<'a> {
     pub(crate) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
         let (owner, session, progress) = self.committer.split().await?;
         self.tables.refresh(owner, session, &progress.get().tables, changed).await?;
-        self.tables.update_outside_rows(progress.get());
+        self.tables.follow_progress(progress.get());
         Ok(())
     }
 
     /// Registers a table for the groups that follow. Only `start` stores its definition on the target.
     pub(crate) async fn register_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         self.tables.name(self.committer.owner(), id, table).await?;
-        self.tables.update_outside_rows(self.committer.committed().get());
+        self.tables.follow_progress(self.committer.committed().get());
         Ok(())
     }
 

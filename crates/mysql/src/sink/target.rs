@@ -12,6 +12,7 @@ use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::{Chunk, CopyPlan, CopyRow, Origin, Progress, ScopeChange};
+use peer_schema::row::Change;
 use peer_schema::sql::name::TableName;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +20,7 @@ use crate::error::Error;
 use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::committer::Committer;
 use crate::sink::conflicts::resolver::{ConflictResolver, ConflictState};
+use crate::sink::ddl::online_changes::{OnlineChangeState, OnlineChanges};
 use crate::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
 use crate::sink::ddl::scope_run;
 use crate::sink::owner::Owner;
@@ -37,6 +39,7 @@ pub struct Target {
     queue: CommitQueue,
     large: MultipartState,
     indexes: PendingIndexes,
+    online: OnlineChangeState,
     tables_created: Arc<AtomicUsize>,
 }
 
@@ -57,7 +60,7 @@ impl Target {
             owner.set_source(&progress.get().source_uuid);
             let mut tables = TargetTables::new(owner.meta().protected(&mut *owner.control().await?).await?, spec.sink());
             tables.register_all(&mut owner, &progress.get().tables).await?;
-            tables.update_outside_rows(progress.get());
+            tables.follow_progress(progress.get());
             Ok((progress, tables))
         };
         match opening.await {
@@ -68,6 +71,7 @@ impl Target {
                 queue: CommitQueue::default(),
                 large: MultipartState::default(),
                 indexes: PendingIndexes::default(),
+                online: OnlineChangeState::default(),
                 tables_created: Arc::default(),
             }),
             Err(error) => {
@@ -103,6 +107,20 @@ impl Target {
         &mut self.conflicts
     }
 
+    pub(super) fn online_changes(&mut self) -> OnlineChanges<'_> {
+        OnlineChanges::new(&mut self.online, &mut self.committer, &mut self.tables, &mut self.queue)
+    }
+
+    /// Whether `OnlineChanges::advance` may have something to do.
+    pub(super) fn has_online_work(&self) -> bool {
+        self.online.may_have_work(self.committer.committed().get())
+    }
+
+    /// Records changes that the stream has delivered, before they are written.
+    pub(super) fn record_received(&mut self, changes: &[Change]) {
+        self.online.record(changes, self.committer.committed().get());
+    }
+
     fn writer(&mut self) -> TransactionWriter<'_> {
         self.queue.lend_if_limited(&mut self.committer);
         TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
@@ -126,6 +144,7 @@ impl Target {
 
     /// Commits a change to the set of replicated tables. Nothing may be in flight.
     pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
+        self.online_changes().remove_all().await?;
         scope_run::run(change, &mut self.committer, &mut self.tables).await
     }
 
@@ -230,6 +249,7 @@ impl Target {
     /// even while a large transaction is open. `is_between` means that nothing is in flight and no transaction is open.
     pub async fn maintain(&mut self, is_between: bool) -> Result<(), Error> {
         self.committer.check_tenure()?;
+        self.online.wake();
         self.large().collect_finished().await?;
         if is_between {
             self.committer.close_idle().await?;
@@ -238,6 +258,8 @@ impl Target {
     }
 
     pub(super) async fn release_fence(mut self) -> Result<(), Error> {
+        // If this fails, a count continues to its end, which does no harm.
+        drop(self.online_changes().stop().await);
         let ending = self.indexes.end(self.committer.owner()).await;
         self.queue.close().await;
         self.committer.close().await.release(ending).await

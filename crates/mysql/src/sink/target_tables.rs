@@ -16,7 +16,7 @@ use peer_replication::contract::protects_outside_rows;
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::job::{ExistingTable, MysqlSink};
 use peer_replication::scope::ProtectedSchemas;
-use peer_replication::stream::{Progress, TxnPart};
+use peer_replication::stream::{Progress, RebuildPhase, TxnPart};
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, RowHistory, SchemaId, TableKind, TableSchema};
@@ -27,6 +27,7 @@ use crate::flavor::Flavor;
 use crate::schema::inspect::{self, TABLES_PER_BATCH, UniqueIndexNames};
 use crate::sink::owner::Owner;
 use crate::sink::rows::apply_session::ApplySession;
+use crate::sink::rows::rebuild_sql::RebuildSql;
 use crate::sink::rows::row_events::{RowEvents, is_row_event};
 use crate::sink::rows::statement::{CheckedStatement, DISJUNCTS_MAX, StatementLimits, TableSql};
 use crate::sink::tables::triggers;
@@ -60,6 +61,8 @@ pub(crate) struct TargetTable {
     /// While the table is resynchronized: the condition for the rows outside its boundary. The source may change a row that the
     /// target does not have yet, and whose key belongs to one of those.
     pub outside_rows: Option<Arc<str>>,
+    /// Set while the table is being rebuilt. Every write must then be repeated in the rebuilt table.
+    pub rebuild: Option<Arc<RebuildSql>>,
 }
 
 impl TargetTable {
@@ -303,8 +306,9 @@ impl TargetTables {
         Ok(())
     }
 
-    /// Sets `TargetTable::outside_rows`. Call it after tables have been registered, and after a resynchronization has ended.
-    pub(crate) fn update_outside_rows(&mut self, progress: &Progress) {
+    /// Sets `TargetTable::outside_rows` and `TargetTable::rebuild`. Call it after tables have been registered, after a resynchronization
+    /// has ended, and after a rebuild has begun or ended.
+    pub(crate) fn follow_progress(&mut self, progress: &Progress) {
         let stale: HashSet<&TableName> = progress
             .copy
             .iter()
@@ -321,6 +325,10 @@ impl TargetTables {
             .collect();
         for table in self.tables.iter_mut().flatten() {
             table.outside_rows = conditions.get(table.sql.name()).cloned();
+            let mut rebuilds = progress.catalog.rebuilds().iter();
+            table.rebuild = rebuilds
+                .find(|rebuild| rebuild.target == *table.sql.name() && rebuild.phase != RebuildPhase::Unusable)
+                .map(|rebuild| Arc::new(RebuildSql::new(Arc::clone(&table.sql), &rebuild.columns)));
         }
     }
 
@@ -366,6 +374,7 @@ impl TargetTables {
             kind,
             cascade_keys: Arc::default(),
             outside_rows: None,
+            rebuild: None,
         });
         Ok(())
     }
@@ -566,6 +575,9 @@ pub(crate) fn group_statements<'a>(
         let table = table(effect.table)?;
         statements.extend(table.boundary_checks(&effect)?);
         statements.extend(table.statements(&effect, rows_min, limits, check)?);
+        if let Some(rebuild) = &table.rebuild {
+            statements.extend(rebuild.effect(&effect, limits)?);
+        }
     }
     Ok(statements)
 }

@@ -2,28 +2,31 @@
 //! has its own connection.
 //!
 //! Driven by `interleave_stage`. Only `peer_replication::copy` knows the state of a chunk; this module only tracks which tables
-//! have a running task. The job limits how many tables are read at once, each with one chunk and one connection. The tasks are
-//! owned by this module and end with it.
+//! have a running task. Each table has one chunk at a time. The job limits the number of connections, and those that no other table
+//! needs read parts of the same chunk. The tasks are owned by this module and end with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use itertools::Itertools;
 use peer_flow::join::unwrap_join;
-use peer_replication::copy::{CopyState, CopyTable};
+use peer_replication::copy::{CopyState, CopyTable, ReadRows, chunk_parts};
 use peer_replication::diagnostic::Disposition;
 use peer_replication::job::CopySpec;
-use peer_replication::stream::{BinlogPosition, is_at_or_after};
+use peer_replication::stream::{BinlogPosition, Position, is_at_or_after};
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::SchemaId;
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::Database;
 use crate::error::{Error, StartOver};
 use crate::source::binlog::positions::binlog_end;
-use crate::source::chunks::chunk_reader::{ChunkReader, ReadOutcome};
+use crate::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use crate::source::chunks::scan::ScanRequest;
 use crate::source::clearance::{Clearance, Withheld};
 use crate::source::session::{self, check_server};
@@ -35,18 +38,29 @@ const CHUNK_READ_MAX: u64 = 8 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 
+/// The keys that delimit the next chunk of a table.
+#[derive(Debug, Default)]
+struct ChunkBounds {
+    /// The upper keys of all parts but the last.
+    inner: Vec<Key>,
+    /// `None` if the chunk goes to the end of the table.
+    high: Option<Key>,
+}
+
 #[derive(Debug)]
 enum ReadResult {
-    /// The upper key of the next chunk. `None` if it goes to the end of the table.
-    Bound(Option<Key>),
-    Read(ReadOutcome),
+    Bounds(ChunkBounds),
+    /// With the time that the parts took together.
+    Read(ReadOutcome, Duration),
+    /// The server has refused a connection for a divided chunk.
+    Refused,
 }
 
 #[derive(Debug)]
 struct FinishedRead {
     table: SchemaId,
-    /// `None` after a scan, which has its own connections.
-    reader: Option<ChunkReader>,
+    /// Empty after a scan, which has its own connections.
+    readers: Vec<ChunkReader>,
     answer: ReadResult,
 }
 
@@ -64,11 +78,15 @@ pub struct ChunkTasks {
     spec: Database,
     source_uuid: String,
     copy_spec: CopySpec,
-    /// The tables that have a running task. A table stays in this set from the search for a chunk's end until the read finishes,
-    /// even if the chunk is discarded earlier.
-    busy: BTreeSet<SchemaId>,
-    /// Upper keys of the chunks that are ready to be opened.
-    bounds: Vec<(SchemaId, Option<Key>)>,
+    /// The tables that have a running task, each with the number of its chunk's parts. A table stays here from the search for a chunk's
+    /// end until the read finishes, even if the chunk is discarded earlier.
+    busy: BTreeMap<SchemaId, usize>,
+    /// How long the parts of each table's last chunk took together.
+    work: BTreeMap<SchemaId, Duration>,
+    /// False once the server has refused a connection for a part.
+    divides_chunks: bool,
+    /// The chunks that are ready to be opened.
+    bounds: Vec<(SchemaId, ChunkBounds)>,
     /// The view and the pieces of each open scan. Dropping a receiver ends the scan.
     scans: BTreeMap<SchemaId, mpsc::Receiver<ReadOutcome>>,
     idle: Vec<ChunkReader>,
@@ -86,7 +104,9 @@ impl ChunkTasks {
             spec,
             source_uuid,
             copy_spec: CopySpec::default(),
-            busy: BTreeSet::new(),
+            busy: BTreeMap::new(),
+            work: BTreeMap::new(),
+            divides_chunks: true,
             bounds: Vec::new(),
             scans: BTreeMap::new(),
             idle: Vec::new(),
@@ -124,35 +144,44 @@ impl ChunkTasks {
     /// known. Call it only between transactions.
     pub fn start(&mut self, interleaver: &mut Interleaver) {
         let copy = interleaver.copy();
-        let tables_max = usize::try_from(self.copy_spec.parallel).unwrap_or(usize::MAX);
-        let is_active = |id, table: &CopyTable| table.is_open() || self.busy.contains(&id);
+        let connections = usize::try_from(self.copy_spec.parallel).unwrap_or(usize::MAX);
+        let is_active = |id, table: &CopyTable| table.is_open() || self.busy.contains_key(&id);
         let active: Vec<_> = copy.tables().filter(|(id, table)| is_active(*id, table)).collect();
-        let mut vacant = tables_max.saturating_sub(active.len());
+        let in_use = active.iter().map(|(id, _)| self.busy.get(id).copied().unwrap_or(1)).sum();
+        let mut vacant = connections.saturating_sub(in_use);
         // One scan runs at a time, because it needs four connections. The tables of a cycle must begin together.
         let mut is_scanning = active.iter().any(|(_, table)| table.needs_scan());
+        let mut starting = Vec::new();
         for (id, table) in copy.tables().filter(|(_, table)| table.has_unread_rows()) {
             let has_room = table.keeps_restarting() || vacant > 0 && !(is_scanning && table.needs_scan());
-            if has_room && !table.is_open() && !copy.is_held(id) && self.busy.insert(id) {
+            if has_room && !is_active(id, table) && !copy.is_held(id) {
                 vacant = vacant.saturating_sub(1);
                 is_scanning |= table.needs_scan();
-                self.find_bound(id, table);
+                starting.push((id, table));
             }
+        }
+        for (id, table) in starting {
+            let rows = table.chunk_rows(self.copy_spec.chunk_rows);
+            let work = self.work.remove(&id).filter(|_| self.divides_chunks && !table.needs_scan());
+            let parts = chunk_parts(rows, work.unwrap_or_default(), vacant + 1);
+            vacant -= parts - 1;
+            self.busy.insert(id, parts);
+            self.find_bounds(id, table, parts, rows / parts as u64);
         }
         let bounded: Vec<SchemaId> = self.bounds.iter().map(|(id, _)| *id).collect();
         let is_ready = |other: &SchemaId| bounded.contains(other) || copy.table(*other).is_some_and(CopyTable::is_open);
         let is_due = |(id, _): &mut (SchemaId, _)| copy.scanned_together(*id).iter().all(is_ready);
-        for (id, high) in self.bounds.extract_if(.., is_due).collect::<Vec<_>>() {
-            self.read(id, high, interleaver);
+        for (id, bounds) in self.bounds.extract_if(.., is_due).collect::<Vec<_>>() {
+            self.read(id, bounds, interleaver);
         }
     }
 
-    fn find_bound(&mut self, id: SchemaId, table: &CopyTable) {
+    fn find_bounds(&mut self, id: SchemaId, table: &CopyTable, parts: usize, part_rows: u64) {
         if let Some(error) = self.withheld.get(&table.schema().name).map(Withheld::error) {
             return self.spawn(id, std::future::ready(Err(error)));
         }
         let schema = Some(table.schema().clone()).filter(|_| !table.is_read_whole());
         let low = table.cursor().cloned();
-        let rows = table.chunk_rows(self.copy_spec.chunk_rows);
         let delay = RETRY_DELAY.saturating_mul(table.retries()).min(RETRY_DELAY_MAX);
         let reader = self.reader();
         let thread_limit = self.copy_spec.max_threads_running;
@@ -162,19 +191,25 @@ impl ChunkTasks {
             }
             let mut reader = reader.open().await?;
             reader.yield_to_load(thread_limit).await?;
-            let bound = match schema {
-                Some(schema) => reader.bound(&schema, low.as_ref(), rows).await?,
-                None => None,
-            };
-            Ok((Some(reader), ReadResult::Bound(bound)))
+            let mut bounds = ChunkBounds::default();
+            if let Some(schema) = schema {
+                bounds.high = reader.bound(&schema, low.as_ref(), part_rows).await?;
+                while let Some(end) = bounds.high.take_if(|_| bounds.inner.len() + 1 < parts) {
+                    bounds.high = reader.bound(&schema, Some(&end), part_rows).await?;
+                    bounds.inner.push(end);
+                }
+                // The last chunk is not divided, because it reads the table's counter, which must follow the high mark.
+                bounds.high = bounds.high.or_else(|| bounds.inner.pop());
+            }
+            Ok((vec![reader], ReadResult::Bounds(bounds)))
         });
     }
 
-    /// Opens the chunk that ends at `high`. The chunk is read once all transactions that the stream has already passed are
+    /// Opens the chunk. The chunk is read once all transactions that the stream has already passed are
     /// visible on the server.
-    fn read(&mut self, id: SchemaId, high: Option<Key>, interleaver: &mut Interleaver) {
+    fn read(&mut self, id: SchemaId, bounds: ChunkBounds, interleaver: &mut Interleaver) {
         let is_read_whole = interleaver.copy().table(id).is_some_and(CopyTable::is_read_whole);
-        let range = interleaver.open(id, high.filter(|_| !is_read_whole));
+        let range = interleaver.open(id, bounds.high.filter(|_| !is_read_whole));
         let table = interleaver.copy().table(id).expect("it was open a moment ago");
         let after = table.required_position(interleaver.processed());
         let schema = table.schema().clone();
@@ -197,15 +232,35 @@ impl ChunkTasks {
             // If the chunk is still open when the scan ends, rows are missing.
             return self.spawn(id, async move {
                 Box::pin(request.run(sender)).await?;
-                Ok((None, ReadResult::Read(ReadOutcome::Discarded)))
+                Ok((Vec::new(), ReadResult::Read(ReadOutcome::Discarded, Duration::ZERO)))
             });
         }
-        let reader = self.reader();
+        let bytes_max = CHUNK_READ_MAX / (bounds.inner.len() as u64 + 1);
+        let keys = [range.low]
+            .into_iter()
+            .chain(bounds.inner.into_iter().map(Some))
+            .chain([range.high]);
+        let parts: Vec<_> = keys
+            .tuple_windows()
+            .map(|(low, high)| {
+                read_part(
+                    self.reader(),
+                    schema.clone(),
+                    KeyRange { low, high },
+                    after.clone(),
+                    bytes_max,
+                )
+            })
+            .collect();
+        let is_divided = parts.len() > 1;
         self.spawn(id, async move {
-            let mut reader = reader.open().await?;
-            reader.wait_for(&after).await?;
-            let outcome = reader.read(&schema, &range, CHUNK_READ_MAX).await?;
-            Ok((Some(reader), ReadResult::Read(outcome)))
+            let tasks = parts.into_iter().map(|part| AbortOnDropHandle::new(tokio::spawn(part)));
+            let parts: Result<Vec<_>, Error> = join_all(tasks).await.into_iter().map(unwrap_join).collect();
+            if is_divided && parts.as_ref().is_err_and(Error::is_connection_limit) {
+                return Ok((Vec::new(), ReadResult::Refused));
+            }
+            let (readers, outcomes) = parts?.into_iter().unzip();
+            Ok((readers, combine(outcomes)))
         });
     }
 
@@ -248,15 +303,21 @@ impl ChunkTasks {
             }
             Err(failed) => return Err(*failed.error),
         };
-        self.idle.extend(done.reader);
+        self.idle.extend(done.readers);
         match done.answer {
-            ReadResult::Bound(high) => {
-                self.bounds.push((done.table, high));
+            ReadResult::Bounds(bounds) => {
+                self.bounds.push((done.table, bounds));
                 Ok(None)
             }
-            ReadResult::Read(outcome) => {
+            ReadResult::Read(outcome, work) => {
+                self.work.insert(done.table, work);
                 self.busy.remove(&done.table);
                 Ok(Some((done.table, outcome)))
+            }
+            ReadResult::Refused => {
+                self.divides_chunks = false;
+                self.busy.remove(&done.table);
+                Ok(Some((done.table, ReadOutcome::Discarded)))
             }
         }
     }
@@ -275,12 +336,12 @@ impl ChunkTasks {
     fn spawn(
         &mut self,
         table: SchemaId,
-        work: impl Future<Output = Result<(Option<ChunkReader>, ReadResult), Error>> + Send + 'static,
+        work: impl Future<Output = Result<(Vec<ChunkReader>, ReadResult), Error>> + Send + 'static,
     ) {
         let spec = self.spec.clone();
         self.running.spawn(async move {
             match work.await {
-                Ok((reader, answer)) => Ok(FinishedRead { table, reader, answer }),
+                Ok((readers, answer)) => Ok(FinishedRead { table, readers, answer }),
                 Err(error) => Err(FailedRead {
                     table,
                     explained_by: binlog_end_after(&error, &spec).await,
@@ -299,6 +360,39 @@ impl ChunkTasks {
             },
         }
     }
+}
+
+async fn read_part(
+    reader: LazyReader,
+    table: TableSchema,
+    range: KeyRange,
+    after: Position,
+    bytes_max: u64,
+) -> Result<(ChunkReader, ReadOutcome), Error> {
+    let mut reader = reader.open().await?;
+    reader.wait_for(&after).await?;
+    let outcome = reader.read(&table, &range, bytes_max).await?;
+    Ok((reader, outcome))
+}
+
+/// Returns the outcome of a chunk from those of its parts, in key order. The parts have different snapshots, which the fold allows
+/// because it treats each key separately (docs/algorithms/copy.md#invariant).
+fn combine(parts: Vec<ReadOutcome>) -> ReadResult {
+    let mut chunk = ReadRows::default();
+    let mut work = Duration::ZERO;
+    for (at, part) in parts.into_iter().enumerate() {
+        let ReadOutcome::Rows(part) = part else {
+            return ReadResult::Read(part, Duration::ZERO);
+        };
+        work += part.took;
+        chunk.took = chunk.took.max(part.took);
+        chunk.rows.extend(part.rows);
+        chunk.next_number = part.next_number;
+        if at == 0 || is_at_or_after(&part.high_mark, &chunk.high_mark) {
+            chunk.high_mark = part.high_mark;
+        }
+    }
+    ReadResult::Read(ReadOutcome::Rows(chunk), work)
 }
 
 /// An open connection, or the parameters for opening one inside a task.

@@ -54,7 +54,7 @@ impl RowDigester {
             reader,
             projection: Projection::new(&table, keys).map_err(|reason| Error::bad_row(&table.name, reason))?,
             // Use `SHA2()`, because MySQL 9.6 removed `MD5()` and `SHA1()`.
-            digest: (!is_transformed).then(|| format!("SHA2({}, 256)", row_text(&table, flavor))),
+            digest: (!is_transformed).then(|| format!("SHA2({}, 256)", row_text(&table, flavor, ValueHash::Sha256))),
             table: Arc::new(table),
         })
     }
@@ -187,9 +187,16 @@ impl RowDigester {
         let Some(digest) = &self.digest else {
             return self.projected(&range)?.digest().await;
         };
+        let sum = if self.table.state.uses_checksums {
+            // CRC-32 is linear, so values that are exchanged between two rows would often leave the sum unchanged. Hashing its decimal
+            // digits prevents that.
+            let text = row_text(&self.table, self.flavor, ValueHash::Crc32);
+            format!("CAST(SUM(CRC32(CRC32({text}))) AS CHAR)")
+        } else {
+            sum_of(digest)
+        };
         let sql = format!(
-            "COUNT(*), {} FROM {} WHERE {range} AND {}",
-            sum_of(digest),
+            "COUNT(*), {sum} FROM {} WHERE {range} AND {}",
             self.from(),
             filter_sql(&self.table)?
         );
@@ -426,9 +433,26 @@ fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> R
     }
 }
 
+/// How `row_text` shortens long values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ValueHash {
+    Sha256,
+    /// It is applied to all strings, because that costs less than concatenating them.
+    Crc32,
+}
+
+impl ValueHash {
+    fn sql(self, value: &str) -> String {
+        match self {
+            Self::Sha256 => format!("SHA2({value}, 256)"),
+            Self::Crc32 => format!("CRC32({value})"),
+        }
+    }
+}
+
 /// Returns an expression that concatenates all stored, replicated columns, so that the result changes if any column changes. The
 /// result contains the string lengths, the values, and a marker for each NULL.
-fn row_text(table: &TableSchema, flavor: Flavor) -> String {
+fn row_text(table: &TableSchema, flavor: Flavor, hash: ValueHash) -> String {
     let target = table.on_target();
     let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
@@ -436,7 +460,10 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
     let columns: Vec<&Column> = travels.map(|at| &table.columns[name(at)]).collect();
     // A string may contain the separator, so without the lengths, characters could move unnoticed from one string to the next.
     // The length of the last string is implied.
-    let texts: Vec<&&Column> = columns.iter().filter(|column| is_text(column)).collect();
+    let texts: Vec<&&Column> = columns
+        .iter()
+        .filter(|column| hash == ValueHash::Sha256 && is_text(column))
+        .collect();
     let lengths = texts
         .iter()
         .rev()
@@ -444,7 +471,7 @@ fn row_text(table: &TableSchema, flavor: Flavor) -> String {
         .map(|column| format!("LENGTH({})", quote::identifier(&column.name)));
     let values = columns
         .iter()
-        .map(|column| value_text(column, flavor, table.state.ignores_zero_fractions));
+        .map(|column| value_text(column, flavor, hash, table.state.ignores_zero_fractions));
     let nulls = columns.iter().filter(|column| column.is_nullable).enumerate();
     let nulls = nulls.map(|(bit, column)| match bit % 60 {
         0 => format!("({} IS NULL)", quote::identifier(&column.name)),
@@ -464,7 +491,7 @@ fn is_text(column: &Column) -> bool {
     )
 }
 
-fn value_text(column: &Column, flavor: Flavor, ignores_zero_fractions: bool) -> String {
+fn value_text(column: &Column, flavor: Flavor, hash: ValueHash, ignores_zero_fractions: bool) -> String {
     let name = quote::identifier(&column.name);
     match column.kind {
         // A point holds the exact bits, whereas servers print a number in different notations. The addition turns -0 into 0.
@@ -477,14 +504,17 @@ fn value_text(column: &Column, flavor: Flavor, ignores_zero_fractions: bool) -> 
             let text = [',', ']', '}']
                 .iter()
                 .fold(text, |text, end| format!("REPLACE({text}, '.0{end}', '{end}')"));
-            format!("SHA2({text}, 256)")
+            hash.sql(&text)
         }
         // Hash large values, because concatenating several of them could exceed `max_allowed_packet`.
-        ColumnKind::Geometry | ColumnKind::Json | ColumnKind::Vector => format!("SHA2({name}, 256)"),
-        ColumnKind::Text { length_bytes } if length_bytes > 1 => format!("SHA2({name}, 256)"),
+        ColumnKind::Geometry | ColumnKind::Json | ColumnKind::Vector => hash.sql(&name),
+        ColumnKind::Text { length_bytes } if length_bytes > 1 => hash.sql(&name),
         // Hash or hex-encode binary values, because they may contain the separator.
-        ColumnKind::Blob { .. } => format!("SHA2({name}, 256)"),
+        // All values that end in their own CRC-32, as many binary formats do, have the same CRC-32.
+        ColumnKind::Blob { .. } => ValueHash::Sha256.sql(&name),
         ColumnKind::VarBinary { .. } => format!("HEX({name})"),
+        _ if hash == ValueHash::Crc32 && is_text(column) && column.charset.is_none() => format!("HEX({name})"),
+        _ if hash == ValueHash::Crc32 && is_text(column) => hash.sql(&name),
         // Cast strings to bytes. Otherwise the server would convert every number and date in the concatenation to the string's
         // character set, which accounts for a fifth of the query's time.
         _ if column.charset.is_some() => format!("CAST({name} AS BINARY)"),

@@ -79,6 +79,11 @@ impl Concurrency {
         self.limit.min(self.max)
     }
 
+    /// Returns the connections that may read ahead for a single writer: all others that the job may have, unless the target is busy.
+    pub fn spare(&self) -> usize {
+        if self.is_busy { 0 } else { self.max - 1 }
+    }
+
     /// Sets the upper bound. If it rises, the limit starts from at least the initial value again.
     pub fn set_max(&mut self, max: usize) {
         if max > self.max && self.limit < INITIAL {

@@ -210,6 +210,11 @@ impl Grouper {
         self.is_inside
     }
 
+    /// Returns the number of row changes that have been collected.
+    pub fn changes(&self) -> u64 {
+        self.group.changes
+    }
+
     /// Nothing was pushed since the last `take`.
     pub fn is_empty(&self) -> bool {
         self.group.transactions == 0 && self.group.changes == 0 && !self.is_inside

@@ -10,6 +10,7 @@ pub mod dependencies;
 pub(crate) mod group;
 pub(crate) mod group_tables;
 pub(crate) mod net_effect;
+pub mod read_ahead;
 pub(crate) mod row_by_row;
 mod soft_delete;
 pub(crate) mod writer_limit;

@@ -16,8 +16,10 @@ pub enum Occupancy {
 pub enum TableEvent {
     /// An `ALTER TABLE` that is known to give the same rows on both servers. The events for its parts apply too.
     SafeChange,
-    /// Any other `ALTER TABLE`, including most changes by gh-ost and pt-online-schema-change.
+    /// Any other `ALTER TABLE`, including many changes by gh-ost and pt-online-schema-change.
     UnsafeChange,
+    /// gh-ost or pt-online-schema-change fills its ghost table. The events for the change itself apply at the swap.
+    OnlineChange,
     /// A column gets a smaller type, or becomes `NOT NULL`.
     NarrowColumn,
     /// A column gets a type that is neither wider nor narrower.
@@ -59,6 +61,8 @@ pub enum Reaction {
     Resync,
     /// A staging table replaces the table.
     Stage,
+    /// The target fills a table with the new definition from its own rows, while it continues to apply changes.
+    Rebuild,
     Stop,
 }
 
@@ -89,7 +93,7 @@ impl Tenancy {
     #[expect(clippy::match_same_arms, reason = "the arms are grouped by event")]
     pub fn decide(self, event: TableEvent) -> Reaction {
         use Occupancy::{Exclusive, ForeignRows, Shards};
-        use Reaction::{Apply, Confine, Mark, Resync, Skip, Stage, Stop};
+        use Reaction::{Apply, Confine, Mark, Rebuild, Resync, Skip, Stage, Stop};
         use TableEvent as E;
         use TableKind::{
             Archive, ConditionSlice, Mirror, OriginSlice, PartialMirror, Shared, SharedArchive, SoftDeleteArchive, Topic, TwoWay,
@@ -98,6 +102,13 @@ impl Tenancy {
         match (event, self.kind, self.occupancy) {
             (E::SafeChange, _, _) => Apply,
             (E::UnsafeChange, _, _) => Resync,
+            // The new table receives only the job's own writes.
+            (E::OnlineChange, Mirror, Exclusive) => Rebuild,
+            (E::OnlineChange, Topic, _) => Apply,
+            // Without a `reverse_job`, a resynchronization could overwrite the other site's changes.
+            (E::OnlineChange, TwoWay | TwoWaySlice, Exclusive | Shards) | (E::OnlineChange, Shared | SharedArchive, Exclusive) => Apply,
+            // No row count can show that the tool has omitted no row.
+            (E::OnlineChange, _, _) => Resync,
 
             // A topic has no definition to protect, and its records cannot be taken back.
             (E::NarrowColumn | E::ConvertColumn | E::RenameColumn | E::DropColumn | E::LoseColumn, Topic, _) => Apply,

@@ -16,8 +16,21 @@ const TARGET_DURATION: Duration = Duration::from_millis(200);
 /// overlap.
 pub const TARGET_BYTES: u64 = 1 << 20;
 
+/// A chunk is divided only into parts that take at least this long to read, because each part costs several round trips.
+const PART_DURATION_MIN: Duration = Duration::from_millis(10);
+/// The fewest rows of a part. A chunk that is too large must not be divided, because each part may exceed its limit by one row.
+const PART_ROWS_MIN: u64 = 250;
+
+/// Returns the number of connections that read a chunk of `rows` rows, which is between 1 and `connections`. `work` is the time that
+/// the parts of the table's last chunk took together.
+pub fn chunk_parts(rows: u64, work: Duration, connections: usize) -> usize {
+    let by_time = work.as_micros() / PART_DURATION_MIN.as_micros();
+    let parts = by_time.min(u128::from(rows / PART_ROWS_MIN));
+    usize::try_from(parts).unwrap_or(usize::MAX).min(connections).max(1)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ChunkSize {
+pub struct ChunkSize {
     rows: u64,
 }
 
@@ -29,7 +42,7 @@ impl Default for ChunkSize {
 
 impl ChunkSize {
     /// Rows to read, at least 1.
-    pub(crate) fn rows(self) -> u64 {
+    pub fn rows(self) -> u64 {
         self.rows
     }
 
@@ -40,7 +53,7 @@ impl ChunkSize {
     /// trips. On a busy or distant server, a smaller chunk would be just as slow, so the size would keep shrinking until it
     /// reached a single row.
     #[must_use]
-    pub(crate) fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
+    pub fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
         let by_time = if took.is_zero() {
             self.rows.saturating_mul(2)
         } else {
@@ -58,9 +71,9 @@ impl ChunkSize {
         }
     }
 
-    /// The size after a chunk that did not fit into memory.
+    /// The size after a chunk that was far too large.
     #[must_use]
-    pub(crate) fn halved(self) -> Self {
+    pub fn halved(self) -> Self {
         Self {
             rows: (self.rows / 2).max(1),
         }
@@ -70,6 +83,13 @@ impl ChunkSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_slow_chunks_with_many_rows_are_divided() {
+        let parts = |rows, ms, connections| chunk_parts(rows, Duration::from_millis(ms), connections);
+        assert_eq!([parts(5000, 200, 4), parts(5000, 25, 4), parts(500, 200, 4)], [4, 2, 2]);
+        assert_eq!([parts(5000, 5, 4), parts(100, 200, 4), parts(5000, 200, 0)], [1; 3]);
+    }
 
     #[test]
     fn chunk_size_adapts_to_read_time() {

@@ -7,10 +7,6 @@
 use peer_schema::definition::{Index, IndexKind, TableDefinition};
 use peer_schema::table::TableSchema;
 
-/// The minimum number of indexes for which deferring pays off. Measured on 4 × 250k rows (two cores, 2026-11-22): with one
-/// index, the copy took 10.3 to 13.4 s normally and 11.1 to 13.7 s deferred. With three indexes, it took 31.7 s normally and
-/// 18.8 to 20.7 s deferred.
-const INDEXES_MIN: usize = 2;
 /// The minimum row count for deferring indexes. A smaller table is copied in a second or two even with its indexes, so an
 /// extra ALTER TABLE may cost more than it saves (a guess).
 const ROWS_MIN: u64 = 100_000;
@@ -34,8 +30,7 @@ pub fn deferred_indexes(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<
     if !is_large || has_spatial || !definition.foreign_keys.is_empty() {
         return Vec::new();
     }
-    let found: Vec<_> = plain_indexes(definition).collect();
-    if found.len() < INDEXES_MIN { Vec::new() } else { found }
+    plain_indexes(definition).collect()
 }
 
 #[cfg(test)]
@@ -92,12 +87,12 @@ mod tests {
     }
 
     #[test]
-    fn small_or_single_index_table_defers_nothing() {
+    fn only_a_large_table_defers_its_indexes() {
         let two = table(&["KEY `a` (`a`)", "KEY `b` (`b`)"]);
         assert_eq!(names(&two, MANY), ["a", "b"]);
         assert_eq!(names(&two, Some(ROWS_MIN - 1)), [""; 0]);
         assert_eq!(names(&two, None), [""; 0]);
-        assert_eq!(names(&table(&["KEY `a` (`a`)", "UNIQUE KEY `b` (`b`)"]), MANY), [""; 0]);
+        assert_eq!(names(&table(&["KEY `a` (`a`)", "UNIQUE KEY `b` (`b`)"]), MANY), ["a"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ mod deferred_index;
 mod fold;
 mod table_copy;
 
-pub use chunk_size::TARGET_BYTES;
+pub use chunk_size::{ChunkSize, TARGET_BYTES, chunk_parts};
 pub use copy_state::{CopyState, KeyComparison};
 pub use deferred_index::{deferred_indexes, plain_indexes};
 pub use fold::RouteError;

@@ -6,6 +6,7 @@ pub mod online_change;
 mod outcome;
 pub(crate) mod policy;
 mod position;
+pub mod rebuild;
 pub mod row_statement;
 mod scope;
 pub mod statement;

@@ -15,6 +15,8 @@ use crate::stream::schema_change::DdlStep;
 
 /// gh-ost puts this comment into each of its statements.
 const GH_OST_COMMENT: &[u8] = b"/* gh-ost ";
+/// Marks the `CREATE` and `RENAME` of a rebuild, so that a job that reads the target follows it like a run of gh-ost.
+pub const REBUILD_COMMENT: &str = "/* peer rebuild */";
 
 /// Returns the steps of a statement that is part of an online schema change; `None` for any other statement.
 pub(crate) fn steps(statement: &DdlStatement, at: &DdlPosition<'_>) -> Option<Vec<DdlStep>> {
@@ -84,7 +86,7 @@ fn created(ghost: &TableName, body: &TableBody, at: &DdlPosition<'_>) -> Option<
         TableBody::Like(model) if is_known(model) => Some(model.clone()),
         _ => return None,
     };
-    let is_gh_ost = contains(at.text, GH_OST_COMMENT);
+    let is_gh_ost = has_gh_ost_comment(at.text);
     let mut by_name = originals(&ghost.table).map(|table| TableName::new(&ghost.schema, table));
     // With `--force-table-names`, the ghost table's name is unrelated to the original's.
     let original = like.clone().filter(|_| is_gh_ost).or_else(|| by_name.find(is_known))?;
@@ -98,7 +100,7 @@ fn created(ghost: &TableName, body: &TableBody, at: &DdlPosition<'_>) -> Option<
 }
 
 fn renamed(pairs: &[(TableName, TableName)], at: &DdlPosition<'_>) -> Option<Vec<DdlStep>> {
-    let is_gh_ost = contains(at.text, GH_OST_COMMENT);
+    let is_gh_ost = has_gh_ost_comment(at.text);
     let swap = |(ghost, table): &(TableName, TableName)| {
         let found = at.catalog.ghost(ghost).filter(|found| found.original == *table)?;
         // Someone other than gh-ost is swapping the tables after gh-ost has stopped, so the ghost table may lack recent
@@ -140,6 +142,10 @@ fn renamed(pairs: &[(TableName, TableName)], at: &DdlPosition<'_>) -> Option<Vec
 
 fn name_of(ghost: &GhostTable) -> TableName {
     ghost.definition.name.clone()
+}
+
+fn has_gh_ost_comment(text: &[u8]) -> bool {
+    contains(text, GH_OST_COMMENT) || contains(text, REBUILD_COMMENT.as_bytes())
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {

@@ -4,6 +4,19 @@
 //! are compared by hash. Apart from the job, only an operator is expected to change the table, either to fix the cause of a
 //! rejected statement or to apply the change by hand.
 
+use peer_schema::definition::{ServerVersion, TableDefinition};
+use peer_schema::stable_hash::hex256;
+
+/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
+pub fn definition_hash(definition: &TableDefinition) -> String {
+    let text = String::from(TableDefinition {
+        counter: None,
+        server: ServerVersion::default(),
+        ..definition.clone()
+    });
+    hex256(text.as_bytes())[..60].to_owned()
+}
+
 /// A reason for which a statement needs an operator's approval. An approval covers only the reasons that the operator was shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "lowercase")]

@@ -182,6 +182,9 @@ pub struct SinkDetails {
     /// The limit on parallel connections after the target refused one; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writer_limit: Option<WriterLimit>,
+    /// Whether the target must read the rows that it is changing from disk; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_disk: bool,
     /// Tables whose changes were applied row by row since the sink task started, most rows first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub row_by_row: Vec<RowByRow>,

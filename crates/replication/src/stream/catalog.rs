@@ -6,9 +6,12 @@
 use std::collections::BTreeMap;
 
 use peer_schema::definition::ChangeIntent;
+use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::ids::Epoch;
 
 /// Maximum length of each list of tables. The oldest entry is forgotten first.
 const ENTRIES_MAX: usize = 256;
@@ -27,6 +30,47 @@ pub struct Catalog {
     /// The source and target names of tables that stayed on the target because the job skipped their `DROP` or `RENAME` together with
     /// its backlog.
     abandoned: Vec<(TableName, TableName)>,
+    /// An entry is removed only when its tables have been dropped, so it may outlive its ghost table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rebuilds: Vec<TableRebuild>,
+}
+
+/// The target's own counterpart of a ghost table (docs/algorithms/ddl.md#rebuild).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableRebuild {
+    /// The source table.
+    pub table: TableName,
+    /// Its target table, from which the names of the helper tables are derived.
+    pub target: TableName,
+    /// Identifies the ghost table's definition. See `ddl::rebuild::ghost_hash`.
+    pub ghost_hash: String,
+    /// Identifies the definition that the target table had when the new table was created.
+    pub live_hash: String,
+    /// The target columns whose values are copied.
+    pub columns: Vec<String>,
+    pub phase: RebuildPhase,
+    /// The last owner that is known to have repeated its writes in the new table.
+    pub epoch: Epoch,
+    /// The number of the job's events, such as pauses, when the task that began the rebuild started.
+    pub event_count: u64,
+}
+
+impl TableRebuild {
+    /// Whether the owner with `epoch` may continue the rebuild. The target table may have been written without the new table: by an
+    /// owner of an older version, or by an operator while the job was paused.
+    pub fn can_continue(&self, epoch: Epoch, event_count: u64) -> bool {
+        epoch.0 <= self.epoch.0 + 1 && event_count == self.event_count
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RebuildPhase {
+    /// The new table is being created, or waits to be dropped. It may have any definition and rows, and receives no writes.
+    Unusable,
+    /// The new table has all rows up to this key; `None` before the first range.
+    Filling(Option<Key>),
+    Filled,
 }
 
 /// The table that gh-ost or pt-online-schema-change fills in order to replace a table of the job. Its rows are not replicated.
@@ -54,11 +98,10 @@ pub struct GhostTable {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnlineTool {
+    /// gh-ost, or another job that rebuilds its target table.
     GhOst,
     /// pt-online-schema-change, with the name of its INSERT trigger.
-    PtOsc {
-        trigger: String,
-    },
+    PtOsc { trigger: String },
 }
 
 /// A step of a schema change that affects only the catalog.
@@ -132,6 +175,21 @@ impl Catalog {
     pub(crate) fn add_ghost(&mut self, ghost: GhostTable) {
         self.forget(&ghost.definition.name);
         push_bounded(&mut self.ghosts, ghost);
+    }
+
+    pub fn rebuilds(&self) -> &[TableRebuild] {
+        &self.rebuilds
+    }
+
+    /// Returns the rebuild of the source table `table`.
+    pub fn rebuild(&self, table: &TableName) -> Option<&TableRebuild> {
+        self.rebuilds.iter().find(|rebuild| rebuild.table == *table)
+    }
+
+    /// Replaces or removes the rebuild of the source table `table`.
+    pub fn set_rebuild(&mut self, table: &TableName, rebuild: Option<TableRebuild>) {
+        self.rebuilds.retain(|old| old.table != *table);
+        self.rebuilds.extend(rebuild);
     }
 
     pub fn is_skipped(&self, table: &TableName) -> bool {

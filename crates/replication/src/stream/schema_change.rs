@@ -182,6 +182,14 @@ impl Ddl {
         })
     }
 
+    /// Returns the table that an online schema change tool replaces with this statement.
+    pub fn swapped_table(&self) -> Option<&TableName> {
+        match self.steps.last()? {
+            DdlStep::Swap { table, .. } => Some(table),
+            _ => None,
+        }
+    }
+
     /// Returns the definition that the statement gives its table or ghost table, if it is known.
     pub fn resolved_table(&self) -> Option<&TableSchema> {
         match &self.resolution {

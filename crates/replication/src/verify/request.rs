@@ -106,7 +106,7 @@ pub struct TableSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowsDigest {
     pub rows: u64,
-    /// The SHA-256 of all rows, combined by XOR, as hex; empty if there are no rows.
+    /// The sum of the rows' hashes, as text; empty if there are no rows.
     pub digest: String,
 }
 

@@ -54,6 +54,12 @@ impl<'a> TableChange<'a> {
     /// Returns the statement that makes the change in the table `name`, whose definition is `current`; `None` if there is nothing to
     /// do. Both definitions of the change must be translated for `server`.
     pub fn statement(&self, name: &TableName, current: &TableDefinition, server: ServerVersion) -> Option<String> {
+        let clauses = self.clauses(name, current, server)?;
+        Some(format!("ALTER TABLE {} {clauses}", name.quoted()))
+    }
+
+    /// Like `statement`, but returns only the text after the table's name.
+    pub fn clauses(&self, name: &TableName, current: &TableDefinition, server: ServerVersion) -> Option<String> {
         let kept = self.carried_over(name, server);
         let mut clauses = self.constraint_clauses(&kept, current, server.family);
         clauses.extend(self.column_clauses(&kept, current, server));
@@ -79,7 +85,7 @@ impl<'a> TableChange<'a> {
             .chain(partitions)
             .filter(|text| !text.is_empty())
             .join(" ");
-        (!text.is_empty()).then(|| format!("ALTER TABLE {} {text}", name.quoted()))
+        Some(text).filter(|text| !text.is_empty())
     }
 
     /// Returns what becomes of the old definition without any clause for its indexes and constraints: the server itself follows the

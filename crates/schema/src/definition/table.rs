@@ -226,7 +226,7 @@ impl TableDefinition {
 /// Derived definitions.
 impl TableDefinition {
     /// Renames the constraints whose names the server derived from the table's name, as it does when it renames the table.
-    pub(crate) fn rename_constraints(&mut self, from: &str, to: &str) {
+    pub fn rename_constraints(&mut self, from: &str, to: &str) {
         let keys = self.foreign_keys.iter_mut().map(|key| (&mut key.name, "_ibfk_"));
         let checks = self.checks.iter_mut().filter(|_| !self.server.is_mariadb());
         for (name, infix) in keys.chain(checks.map(|check| (&mut check.name, "_chk_"))) {

@@ -3,6 +3,7 @@
 pub mod diff;
 pub(crate) mod json_path;
 mod scalar_order;
+pub mod scalar_paths;
 pub mod stored_text;
 pub mod text;
 pub mod tree;

@@ -5,6 +5,7 @@
 //! the letters is an error, because it means that the server did not return the types in the expected order.
 
 use crate::json::scalar_order::{PARTS_MARK, in_text_order};
+use crate::json::scalar_paths::{ScalarPaths, is_ambiguous, push_index, push_key};
 use crate::json::tree::{JsonTree, decimal_value};
 use crate::row::error::ValueError;
 use crate::row::jsonb::{DEPTH_MAX, TYPE_DATE, TYPE_DATETIME, TYPE_DECIMAL, TYPE_TIME, TYPE_TIMESTAMP};
@@ -28,6 +29,8 @@ pub const OPAQUE_CODE: char = 'o';
 
 const TYPE_MISMATCH: ValueError = ValueError::Content("JSON text that matches the types of its values");
 
+const UNKNOWN_PATH: ValueError = ValueError::Content("the type of each ambiguous JSON value");
+
 /// Parses a document from its text and its type letters, which are in text order or in the format of `json::scalar_order`.
 ///
 /// # Errors
@@ -41,12 +44,26 @@ pub fn parse(text: &[u8], letters: &[u8]) -> Result<JsonTree, ValueError> {
     } else {
         letters
     };
-    let mut reader = Reader { left: text, letters };
-    let tree = reader.value(DEPTH_MAX)?;
-    if reader.left.is_empty() && reader.letters.is_empty() {
-        Ok(tree)
-    } else {
-        Err(TYPE_MISMATCH)
+    let (tree, rest) = Reader::read(text, letters)?;
+    if rest.is_empty() { Ok(tree) } else { Err(TYPE_MISMATCH) }
+}
+
+/// Like `parse`, but `names` holds only the `JSON_TYPE` at each of `paths`, separated by commas. Returns `None` if the document has an
+/// ambiguous scalar at another path.
+///
+/// # Errors
+/// Same as `parse`.
+pub fn parse_at_paths(text: &[u8], paths: &ScalarPaths, names: &[u8]) -> Result<Option<JsonTree>, ValueError> {
+    let text = std::str::from_utf8(text).map_err(|_| ValueError::Content("JSON text in UTF-8"))?;
+    let types = PathTypes {
+        paths: paths.as_slice(),
+        names,
+        path: String::from("$"),
+        unusual_key_at: None,
+    };
+    match Reader::read(text, types) {
+        Err(error) if error == UNKNOWN_PATH => Ok(None),
+        outcome => outcome.map(|(tree, _)| Some(tree)),
     }
 }
 
@@ -78,33 +95,115 @@ fn push_type_codes(letters: &mut String, tree: &JsonTree) {
     }
 }
 
-struct Reader<'a> {
-    left: &'a str,
-    letters: &'a [u8],
+/// Supplies the type letter of each scalar while a document is read.
+trait ScalarTypes {
+    /// `evident` is the letter that the scalar's text implies, if any.
+    fn next(&mut self, evident: impl FnOnce() -> Option<char>) -> Result<char, ValueError>;
+
+    /// Descends into a member or an element, and returns the argument for `leave`.
+    fn enter(&mut self, _: PathStep<'_>) -> usize {
+        0
+    }
+
+    fn leave(&mut self, _: usize) {}
 }
 
-impl<'a> Reader<'a> {
+#[derive(Clone, Copy)]
+enum PathStep<'a> {
+    Key(&'a str),
+    Index(usize),
+}
+
+/// The letters of all remaining scalars.
+impl ScalarTypes for &[u8] {
+    fn next(&mut self, _: impl FnOnce() -> Option<char>) -> Result<char, ValueError> {
+        self.split_off_first().map(|letter| char::from(*letter)).ok_or(TYPE_MISMATCH)
+    }
+}
+
+struct PathTypes<'a> {
+    paths: &'a [String],
+    names: &'a [u8],
+    /// The path of the value that is being read.
+    path: String,
+    /// The offset in `path` of the first key that is not escaped correctly, and could therefore imitate another path.
+    unusual_key_at: Option<usize>,
+}
+
+impl ScalarTypes for PathTypes<'_> {
+    fn next(&mut self, evident: impl FnOnce() -> Option<char>) -> Result<char, ValueError> {
+        if let Some(letter) = evident() {
+            return Ok(letter);
+        }
+        let at = self.paths.iter().position(|path| *path == self.path);
+        let at = at.filter(|_| self.unusual_key_at.is_none()).ok_or(UNKNOWN_PATH)?;
+        let name = self.names.split(|byte| *byte == b',').nth(at).ok_or(TYPE_MISMATCH)?;
+        let known = TYPE_CODES.iter().find(|(known, _)| known.as_bytes() == name);
+        Ok(known.map_or(OPAQUE_CODE, |(_, letter)| *letter))
+    }
+
+    fn enter(&mut self, step: PathStep<'_>) -> usize {
+        let length = self.path.len();
+        match step {
+            PathStep::Index(index) => push_index(&mut self.path, index),
+            PathStep::Key(key) => {
+                if !push_key(&mut self.path, key) {
+                    self.unusual_key_at.get_or_insert(length);
+                }
+            }
+        }
+        length
+    }
+
+    fn leave(&mut self, length: usize) {
+        self.path.truncate(length);
+        self.unusual_key_at.take_if(|at| *at == length);
+    }
+}
+
+struct Reader<'a, T> {
+    left: &'a str,
+    types: T,
+}
+
+impl<'a, T: ScalarTypes> Reader<'a, T> {
+    fn read(text: &'a str, types: T) -> Result<(JsonTree, T), ValueError> {
+        let mut reader = Self { left: text, types };
+        let tree = reader.value(DEPTH_MAX)?;
+        if reader.left.is_empty() {
+            Ok((tree, reader.types))
+        } else {
+            Err(TYPE_MISMATCH)
+        }
+    }
+
     fn value(&mut self, depth: usize) -> Result<JsonTree, ValueError> {
         match self.left.as_bytes().first() {
             Some(b'{') => self.object(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
             Some(b'[') => self.array(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
             Some(b'"') => {
-                let letter = self.type_code()?;
                 let text = self.string()?;
+                let letter = self.types.next(|| (!is_ambiguous(&text)).then_some('s'))?;
                 string_value(letter, text)
             }
             Some(_) => {
-                let letter = self.type_code()?;
-                word_value(letter, self.word())
+                let word = self.word();
+                let letter = self.types.next(|| match word {
+                    "null" => Some('0'),
+                    "true" | "false" => Some('b'),
+                    _ => None,
+                })?;
+                word_value(letter, word)
             }
             None => Err(TYPE_MISMATCH),
         }
     }
 
-    fn type_code(&mut self) -> Result<char, ValueError> {
-        let (letter, rest) = self.letters.split_first().ok_or(TYPE_MISMATCH)?;
-        self.letters = rest;
-        Ok(char::from(*letter))
+    fn value_at(&mut self, step: PathStep<'_>, depth: usize) -> Result<JsonTree, ValueError> {
+        let outer = self.types.enter(step);
+        let value = self.value(depth)?;
+        self.types.leave(outer);
+        Ok(value)
     }
 
     fn take(&mut self, what: &str) -> bool {
@@ -124,7 +223,7 @@ impl<'a> Reader<'a> {
             if !values.is_empty() {
                 self.expect(", ")?;
             }
-            values.push(self.value(depth)?);
+            values.push(self.value_at(PathStep::Index(values.len()), depth)?);
         }
         Ok(JsonTree::Array(values))
     }
@@ -138,7 +237,8 @@ impl<'a> Reader<'a> {
             }
             let key = self.string()?;
             self.expect(": ")?;
-            members.push((key, self.value(depth)?));
+            let value = self.value_at(PathStep::Key(&key), depth)?;
+            members.push((key, value));
         }
         Ok(JsonTree::Object(members))
     }

@@ -62,6 +62,12 @@ impl Change {
         }
     }
 
+    /// Returns the number of rows that the change adds to its table: 1, 0 or -1.
+    pub fn growth(&self) -> i64 {
+        let (before, after) = self.images();
+        i64::from(after.is_some()) - i64::from(before.is_some())
+    }
+
     fn row_images(&self) -> (&Row, Option<&Row>) {
         match self {
             Self::Insert { after: row, .. } | Self::Delete { before: row, .. } => (row, None),

@@ -93,6 +93,9 @@ pub struct TableState {
     /// that way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_zero_fractions: bool,
+    /// Whether ranges of rows are compared by CRC-32 instead of SHA-256. Set only during the comparison of `peer copy`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_checksums: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -276,6 +276,16 @@ pub fn retired_name(live: &TableName) -> TableName {
     sibling(live, "old")
 }
 
+/// Returns the name of the table into which the target rebuilds `live` during an online schema change on the source.
+pub fn rebuilt_name(live: &TableName) -> TableName {
+    sibling(live, "gho")
+}
+
+/// Returns the name that the old `live` table has between its replacement by the rebuilt table and its removal.
+pub fn replaced_name(live: &TableName) -> TableName {
+    sibling(live, "del")
+}
+
 /// Returns a helper table name derived from `live`. It is kept short, so that the constraint names that the server derives
 /// from it stay within the length limit.
 fn sibling(live: &TableName, suffix: &str) -> TableName {

@@ -153,6 +153,7 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
         table.amend_contract(|history| history.former_conditions.clear());
         edit.tables.set(&progress.tables, Some(at), table);
         pipeline.target().close_spare_connections().await?;
+        pipeline.target().online_changes().interrupt_counts().await?;
         let drops_triggers = pipeline.target().tables().drops_triggers();
         let owner = pipeline.target().committer().owner();
         triggers::check(owner, &[staged.target_name().clone()], drops_triggers).await?;

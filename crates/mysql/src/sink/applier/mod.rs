@@ -54,13 +54,19 @@ impl<'a> Applier<'a> {
         self.pipeline.target().tables().set_policy(job.limits.conflict_policy());
         self.pipeline.target().table_manager().check_lost_rows(job).await?;
         self.pipeline.report_scope();
+        Box::pin(self.pipeline.target().online_changes().resume(job.event_count)).await?;
         // An earlier stream or a crashed owner may not have finished emptying or recreating tables.
         self.prepare_tables(&mut items, stop).await?;
         loop {
             if self.pipeline.job().ends_with_copy(self.pipeline.progress()) && self.pipeline.progress().is_copied() {
                 return Err(FlowError::Completed);
             }
+            let has_caught_up = items.is_empty() && !items.is_closed();
             self.pipeline.submit_due(&items).await?;
+            if has_caught_up && self.pipeline.target().has_online_work() && !stop.is_cancelled() {
+                Box::pin(schema_changes::advance_online_changes(&mut self.pipeline)).await?;
+                continue;
+            }
             let received = match self.pipeline.next_event(&mut items, stop).await {
                 ApplyEvent::Item(Some(received)) => received,
                 ApplyEvent::Item(None) => {
@@ -226,6 +232,7 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if let Some(next) = known.and_then(|known| auto_increment::changed_value(known, &table)) {
+            self.pipeline.target().online_changes().interrupt_counts().await?;
             return Ok(self.pipeline.target().table_manager().raise_counter(&table, next).await?);
         }
         self.pipeline.grouper().set_table(id, table.on_target().into_owned());

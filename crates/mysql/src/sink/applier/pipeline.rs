@@ -202,7 +202,8 @@ impl<'a> ApplyPipeline<'a> {
         if self.grouper.is_empty() {
             return Ok(());
         }
-        if !(self.is_group_full() || self.grouper.is_full() && items.is_empty()) {
+        let is_worth_submitting = self.grouper.is_full() || self.target.queue().speeds_up(self.grouper.changes());
+        if !(self.is_group_full() || is_worth_submitting && items.is_empty()) {
             return if items.is_empty() && self.target.queue().is_empty() {
                 self.commit().await
             } else {

@@ -13,8 +13,8 @@ use tracing::info;
 
 use crate::error::Error;
 use crate::sink::applier::pipeline::ApplyPipeline;
-use crate::sink::ddl::context::DdlMode;
-use crate::sink::ddl::run::{DdlRequest, DdlRun};
+use crate::sink::ddl::context::{DdlMode, DdlRequest};
+use crate::sink::ddl::run::DdlRun;
 
 /// Runs a schema change, commits it, and lets the source continue.
 pub(super) async fn change_schema(
@@ -24,6 +24,9 @@ pub(super) async fn change_schema(
 ) -> Result<(), FlowError> {
     pipeline.commit_empty().await?;
     build_indexes(pipeline, &|row| ddl.needs_indexes(row)).await?;
+    if !finish_rebuild(pipeline, ddl, stop).await? {
+        return Ok(());
+    }
     // Read the policy from this stream's job definition, which may have changed since the target was acquired.
     let sink = pipeline
         .job()
@@ -43,6 +46,7 @@ pub(super) async fn change_schema(
         DdlAction::Pause => run_schema_change(pipeline, ddl, DdlMode::Apply, Some(ApprovalReason::Policy)).await?,
     };
     info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
+    pipeline.target().online_changes().remove_stale().await?;
     pipeline.target().clear_tables(stop).await?;
     pipeline.target().conflict_state().forget_tables();
     pipeline
@@ -66,6 +70,41 @@ pub(super) async fn change_schema(
     );
     if !stop.is_cancelled() {
         pipeline.report().resume(Resumption::new(pipeline.progress(), tables));
+    }
+    Ok(())
+}
+
+/// Does one step of the work for the online schema changes that are running on the source.
+pub(super) async fn advance_online_changes(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+    pipeline.commit_all().await?;
+    let request = request(pipeline, DdlMode::Apply, None);
+    let event_count = pipeline.job().event_count;
+    pipeline.target().online_changes().advance(request, event_count).await?;
+    maintain_if_due(pipeline).await
+}
+
+/// Copies the remaining rows into the rebuilt table that `ddl` swaps in, if there is one. Returns false if `stop` interrupts that.
+async fn finish_rebuild(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl, stop: &CancellationToken) -> Result<bool, FlowError> {
+    pipeline.target().online_changes().remove_unfit_for(ddl).await?;
+    if pipeline.target().online_changes().is_unready_for(ddl) {
+        pipeline
+            .meter()
+            .set_activity(Some("finishing the rebuild for an online schema change".into()));
+    }
+    while pipeline.target().online_changes().is_unready_for(ddl) {
+        if stop.is_cancelled() {
+            pipeline.meter().set_activity(None);
+            return Ok(false);
+        }
+        pipeline.target().online_changes().fill_for(ddl).await?;
+        maintain_if_due(pipeline).await?;
+    }
+    Ok(true)
+}
+
+async fn maintain_if_due(pipeline: &mut ApplyPipeline<'_>) -> Result<(), FlowError> {
+    if pipeline.maintenance().is_due() {
+        pipeline.maintain(true).await?;
     }
     Ok(())
 }
@@ -125,6 +164,20 @@ async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Resu
     }
 }
 
+fn request(pipeline: &mut ApplyPipeline<'_>, mode: DdlMode, approval: Option<ApprovalReason>) -> DdlRequest {
+    DdlRequest {
+        mode,
+        approval,
+        policy: pipeline.target().tables().on_ddl().clone(),
+        existing_rows: pipeline.target().tables().existing_rows().clone(),
+        restarts: pipeline.job().restarts,
+        is_paired: pipeline.target().conflict_state().is_paired(),
+        wanted: pipeline.job().spec.scope().selector(),
+        protected: pipeline.target().tables().protected().clone(),
+        counted_rows: None,
+    }
+}
+
 async fn run_schema_change(
     pipeline: &mut ApplyPipeline<'_>,
     ddl: &Ddl,
@@ -133,21 +186,10 @@ async fn run_schema_change(
 ) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
     pipeline.meter().start_statement(ddl.headline());
     let request = DdlRequest {
-        mode,
-        approval,
-        policy: pipeline.target().tables().on_ddl().clone(),
-        existing_rows: pipeline.target().tables().existing_rows().clone(),
-        restarts: pipeline.job().restarts,
-        is_paired: pipeline.target().conflict_state().is_paired(),
+        counted_rows: pipeline.target().online_changes().prepare_for(ddl).await?,
+        ..request(pipeline, mode, approval)
     };
-    let mut run = Box::pin(DdlRun::begin(
-        ddl,
-        request,
-        pipeline.job().spec.scope().selector(),
-        pipeline.target().tables().protected().clone(),
-        pipeline.target().committer(),
-    ))
-    .await?;
+    let mut run = Box::pin(DdlRun::begin(ddl, request, pipeline.target().committer())).await?;
     let mut outcome = pipeline.with_heartbeats(run.plan()).await?;
     if outcome.is_ok() {
         run.record_intent(pipeline.target().committer()).await?;

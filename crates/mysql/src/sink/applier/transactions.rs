@@ -90,6 +90,7 @@ impl IncomingTransaction<'_, '_> {
             // The skipped transaction still becomes part of progress, and its skip is recorded.
             part.changes.clear();
         }
+        self.pipeline.target().record_received(&part.changes);
         Ok(self.pipeline.grouper().push(part)?)
     }
 

@@ -3,37 +3,35 @@
 //! If the change is known to give the same rows, the target runs an `ALTER TABLE` that is printed from the model. Otherwise the table
 //! is also resynchronized, or replaced by a staging table if its key changes. Planning changes nothing.
 
-use mysql_async::prelude::Queryable;
 use peer_replication::contract::{
     ForeignParts, Occupancy, Reaction, Reconciliation, TableEvent, Tenancy, changed_filter, has_key_of, key_event,
     skipped_writes, surplus_reaction,
 };
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
-use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, verdict};
+use peer_replication::ddl::rebuild::RebuildDefinitions;
+use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, definition_hash, verdict};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::redactable;
 use peer_replication::resync::definition::{defer_unique_keys, has_same_order};
-use peer_replication::stream::{CopyRow, DdlKind, DdlStep, ExistingRowsAction, key_differs};
+use peer_replication::stream::{CopyRow, DdlKind, DdlStep, ExistingRowsAction, RebuildPhase, key_differs};
 use peer_schema::definition::compare::{
     DefinitionDifference, Discrepancy, TablePart, differences, have_same_partitions, is_unchanged,
 };
 use peer_schema::definition::{
-    ChangeIntent, Circumstances, ColumnDefinition, DdlSession, ServerVersion, TableChange, TableDefinition, row_risk,
-    unportable_columns,
+    ChangeIntent, Circumstances, ColumnDefinition, DdlSession, TableChange, TableDefinition, row_risk, unportable_columns,
 };
-use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
-use peer_schema::stable_hash::hex256;
 use peer_schema::table::{TableKind, TableSchema, TargetRole};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ddl::context::{DdlContext, DdlMode};
-use crate::sink::ddl::mapped;
+use crate::sink::ddl::rebuilt_table::RebuiltTable;
+use crate::sink::ddl::{mapped, row_count};
 use crate::sink::tables::contracts;
 use crate::sink::tables::create::CHECK_NAME_TAKEN;
 use crate::sink::tables::ddl_session::{self, LOSSLESS_MODE};
@@ -56,6 +54,8 @@ pub(super) struct Alteration {
     pub change: Option<TargetChange>,
     /// Set if the table is resynchronized or replaced afterwards.
     pub copy: Option<ExistingRowsAction>,
+    /// Why the change may not give the same rows on both servers, if that is the cause of `copy`.
+    pub resync_reason: Option<String>,
     /// Whether new unique keys were left out of `change`, because stale rows may violate them.
     pub defers_indexes: bool,
     /// The error with which the job stops unless an operator has approved this plan.
@@ -91,6 +91,17 @@ pub(super) struct TargetChange {
     /// See the fields of the same names in `ExpectedTable`.
     stale_columns: Vec<String>,
     claimed_columns: Vec<String>,
+    method: AlterMethod,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AlterMethod {
+    /// Only `ALTER TABLE` can make the change, for this reason.
+    InPlace(&'static str),
+    /// A rebuilt table could replace the table, but none is ready.
+    Rebuildable,
+    /// A rebuilt table is ready to replace the table.
+    Rebuilt,
 }
 
 /// Plans `DdlStep::Execute` or `DdlStep::Swap`.
@@ -107,6 +118,7 @@ pub(super) async fn plan(
         table,
         change: None,
         copy: None,
+        resync_reason: None,
         defers_indexes: false,
         objection: None,
     };
@@ -195,6 +207,9 @@ pub(super) async fn plan(
         }
     }
     contracts::require_intact_keys(&planned.name, &planned.current, &foreign, planned.model())?;
+    if matches!(step, DdlStep::Swap { .. }) {
+        planned.method = planned.online_method(at, before, tenancy, &foreign);
+    }
     let assessment = Assessment {
         tenancy,
         doubt,
@@ -253,11 +268,13 @@ fn complete(
         || is_misplaced
         || renames_table(at)
         || has_uncompared_values(&after);
-    let prefers_staging = planned.may_replace && (is_unsure || after.key.is_some() && key_differs(before, &after));
+    let rewrites_key = planned.method != AlterMethod::Rebuilt && after.key.is_some() && key_differs(before, &after);
+    let prefers_staging = planned.may_replace && (is_unsure || rewrites_key);
     let mut plan = Alteration {
         table: after,
         change: Some(planned).filter(|_| !is_done && !is_anticipated && !is_misplaced),
         copy: None,
+        resync_reason: None,
         defers_indexes,
         objection: None,
     };
@@ -269,7 +286,6 @@ fn complete(
     let Some(reason) = doubt.filter(|_| tenancy.decide(event) == Reaction::Resync) else {
         return Ok(plan);
     };
-    info!(table = %before.name, reason, "the schema change requires a resynchronization of the table");
     let overwritten = taken.map(|column| format!("the values of column `{column}`"));
     let lost = if before.state.is_staged || needs_staging || prefers_staging {
         plan.change = None;
@@ -280,6 +296,7 @@ fn complete(
         overwritten.or_else(|| discarded_by_resync(at, before).map(str::to_owned))
     };
     plan.objection = lost.map(|data| loss_objection(at, &reason, &data));
+    plan.resync_reason = Some(reason);
     Ok(plan)
 }
 
@@ -459,11 +476,10 @@ async fn row_count_doubt(
     let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
         return Ok(Some("the rows of the new table cannot be counted".into()));
     };
-    let sql = format!("SELECT COUNT(*) FROM {}", quote::table(table.target_name()));
-    let counting = session.with_timeout(ddl_session::STATEMENT_TIMEOUT, "a count of rows", async |conn| {
-        conn.query_first::<u64, _>(sql).await
-    });
-    let found = counting.await?.unwrap_or_default();
+    let found = match at.counted_rows {
+        Some(rows) => rows,
+        None => row_count::count(session, table.target_name()).await?,
+    };
     Ok((found != expected).then(|| format!("the new table has {expected} rows, and the old table has {found}")))
 }
 
@@ -482,16 +498,6 @@ pub(super) async fn lock_writers(
     }
     shared::lock_definition(session, table.target_name()).await?;
     at.other_writers(session, &table.name, table.target_name()).await
-}
-
-/// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
-pub(super) fn definition_hash(definition: &TableDefinition) -> String {
-    let text = String::from(TableDefinition {
-        counter: None,
-        server: ServerVersion::default(),
-        ..definition.clone()
-    });
-    hex256(text.as_bytes())[..60].to_owned()
 }
 
 /// Fails if the target table differs from `expected` in a way that changes which rows it stores. Other differences are logged.
@@ -556,11 +562,51 @@ impl TargetChange {
             wider: None,
             stale_columns: Vec::new(),
             claimed_columns: Vec::new(),
+            method: AlterMethod::InPlace("the source has altered the table in place"),
             session: DdlSession {
                 sql_mode: if is_replayed { source.sql_mode } else { LOSSLESS_MODE },
                 ..source.clone()
             },
         })
+    }
+
+    /// Returns how the change that an online schema change tool has made to `table` can be made on the target.
+    fn online_method(&self, at: &DdlContext, table: &TableSchema, tenancy: Tenancy, foreign: &ForeignParts) -> AlterMethod {
+        let has_other_writers = tenancy.decide(TableEvent::OnlineChange) != Reaction::Rebuild
+            || self.is_reconciled
+            || foreign.stored_columns(&self.current).next().is_some();
+        if has_other_writers {
+            return AlterMethod::InPlace("the table has rows or columns that the job does not write");
+        }
+        if !self.intent.renamed_columns.is_empty() {
+            return AlterMethod::InPlace("a column is renamed");
+        }
+        if let Some(obstacle) = self.definitions().obstacle() {
+            return AlterMethod::InPlace(obstacle);
+        }
+        match at.outcome.catalog().rebuild(&table.name) {
+            Some(rebuild) if rebuild.phase == RebuildPhase::Filled && rebuild.live_hash == definition_hash(&self.current) => {
+                AlterMethod::Rebuilt
+            }
+            _ => AlterMethod::Rebuildable,
+        }
+    }
+
+    fn definitions(&self) -> RebuildDefinitions<'_> {
+        RebuildDefinitions {
+            name: &self.name,
+            before: &self.before,
+            current: &self.current,
+            after: &self.after,
+        }
+    }
+
+    /// Returns the table that can take the place of the statement, or the reason why there is none.
+    pub(super) fn rebuilt_table(&self) -> Result<RebuiltTable<'_>, &'static str> {
+        match self.method {
+            AlterMethod::InPlace(reason) => Err(reason),
+            AlterMethod::Rebuildable | AlterMethod::Rebuilt => Ok(RebuiltTable::new(self.definitions(), &self.intent)),
+        }
     }
 
     /// A column that the statement adds is not the job's until the job has added it.
@@ -729,8 +775,11 @@ impl TargetChange {
         }
     }
 
-    /// Runs the statement, if there is anything to do.
+    /// Swaps in the rebuilt table if one is ready. Otherwise runs the statement, if there is anything to do.
     pub(super) async fn execute(&mut self, session: &mut Session) -> Result<(), Error> {
+        if self.method == AlterMethod::Rebuilt && RebuiltTable::new(self.definitions(), &self.intent).swap(session).await? {
+            return Ok(());
+        }
         match self.run_statement(session).await {
             Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) => {
                 self.before.prefix_checks(&self.name.table);

@@ -2,6 +2,7 @@
 
 use itertools::Itertools;
 use peer_replication::contract::{Reaction, TableEvent, surplus_reaction};
+use peer_replication::ddl::takeover::ApprovalReason;
 use peer_replication::ddl::{DdlOutcome, DdlPolicy};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
@@ -18,6 +19,7 @@ use peer_schema::table::{RowHistory, TableSchema, TargetRole};
 use crate::error::Error;
 use crate::error::schema_change;
 use crate::session::Session;
+use crate::sink::committer::Committer;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::shared::{self, SharedTableWriter};
 use crate::sink::tables::{contracts, create};
@@ -35,6 +37,26 @@ pub(crate) enum DdlMode {
     Returning,
 }
 
+/// The job's settings for one schema change.
+#[derive(Clone, Debug)]
+pub(crate) struct DdlRequest {
+    pub mode: DdlMode,
+    pub policy: DdlPolicy,
+    /// What the job's settings say about rows that it finds on the target.
+    pub existing_rows: RowHistory,
+    /// Set if an operator must approve the change, whatever it does.
+    pub approval: Option<ApprovalReason>,
+    /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
+    /// at this change, the change counts as approved.
+    pub restarts: u64,
+    /// Whether the job has a `reverse_job`.
+    pub is_paired: bool,
+    pub wanted: TableSelector,
+    pub protected: ProtectedSchemas,
+    /// For a swap: the rows of the target table, if they were counted while the tool was running.
+    pub counted_rows: Option<u64>,
+}
+
 #[derive(Debug)]
 pub(super) struct DdlContext {
     pub meta: Meta,
@@ -50,11 +72,37 @@ pub(super) struct DdlContext {
     pub existing_rows: RowHistory,
     /// Whether the job has a `reverse_job`, and so knows which of the target's changes are on their way to the source.
     pub is_paired: bool,
+    /// See `DdlRequest::counted_rows`.
+    pub counted_rows: Option<u64>,
     /// The state of the tables after the steps executed so far.
     pub outcome: DdlOutcome,
 }
 
 impl DdlContext {
+    pub(super) fn new(ddl: &Ddl, request: DdlRequest, committer: &Committer) -> Self {
+        let owner = committer.owner_ref();
+        let outcome = DdlOutcome::begin(committer.committed().get(), ddl, &request.wanted);
+        let mut ddl = ddl.clone();
+        if request.mode == DdlMode::Skip {
+            ddl.skip_creation();
+        }
+        Self {
+            ddl,
+            outcome,
+            meta: owner.meta().clone(),
+            job: owner.job().clone(),
+            server: owner.flavor().server(),
+            role: owner.target_role(),
+            protected: request.protected,
+            mode: request.mode,
+            wanted: request.wanted,
+            policy: request.policy,
+            existing_rows: request.existing_rows,
+            is_paired: request.is_paired,
+            counted_rows: request.counted_rows,
+        }
+    }
+
     pub(super) fn known(&self, name: &TableName) -> Result<&TableSchema, Error> {
         self.outcome.table(name).ok_or_else(|| self.unknown(name))
     }

@@ -8,18 +8,16 @@
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::contract::{Reaction, TableEvent};
-use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, verdict};
-use peer_replication::ddl::{DdlOutcome, DdlPolicy};
+use peer_replication::ddl::takeover::{ApprovalReason, Attempt, TakeoverDecision, definition_hash, verdict};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::ids::Seq;
 use peer_replication::redactable;
-use peer_replication::scope::{ProtectedSchemas, TableSelector};
 use peer_replication::stream::{CatalogChange, Ddl, DdlStep, ListEdit};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{RowHistory, TableSchema};
-use tracing::warn;
+use peer_schema::table::TableSchema;
+use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::error_fix::schema_change_fix;
@@ -27,7 +25,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;
 use crate::sink::ddl::alteration::{self, EarlierAttempts, TargetChange};
-use crate::sink::ddl::context::{DdlContext, DdlMode};
+use crate::sink::ddl::context::{DdlContext, DdlMode, DdlRequest};
 use crate::sink::ddl::gap::Gap;
 use crate::sink::ddl::journal::{self, Intent, Marker};
 use crate::sink::ddl::steps::{StepPlan, Steps};
@@ -35,22 +33,6 @@ use crate::sink::tables::ddl_session;
 
 /// The errors for a statement on a missing table: no such file (MySQL 5.7), no such schema, and no such table.
 const TABLE_NOT_FOUND: [u16; 3] = [1017, 1049, 1146];
-
-/// The job's settings for one schema change.
-#[derive(Clone, Debug)]
-pub(crate) struct DdlRequest {
-    pub mode: DdlMode,
-    pub policy: DdlPolicy,
-    /// What the job's settings say about rows that it finds on the target.
-    pub existing_rows: RowHistory,
-    /// Set if an operator must approve the change, whatever it does.
-    pub approval: Option<ApprovalReason>,
-    /// The number of times that an operator has restarted or resumed the job. If this number has increased since the job paused
-    /// at this change, the change counts as approved.
-    pub restarts: u64,
-    /// Whether the job has a `reverse_job`.
-    pub is_paired: bool,
-}
 
 #[derive(Debug)]
 pub(crate) struct DdlRun {
@@ -72,17 +54,10 @@ pub(crate) struct DdlRun {
 
 impl DdlRun {
     /// Opens the session, kills any session of an earlier owner, and reads from the journal how far that owner got.
-    pub(crate) async fn begin(
-        ddl: &Ddl,
-        request: DdlRequest,
-        wanted: TableSelector,
-        protected: ProtectedSchemas,
-        committer: &mut Committer,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn begin(ddl: &Ddl, request: DdlRequest, committer: &mut Committer) -> Result<Self, Error> {
         let meta = committer.owner().meta().clone();
         let job = committer.owner().job().clone();
         let mut session = committer.owner().connect_for_schema_change().await?;
-        let role = committer.owner().target_role();
         if committer.owner().has_loop_guard() {
             let origin = ddl.origin.through(&committer.committed().get().source_uuid);
             session.set_origin(origin.signed(committer.owner().origin().key()));
@@ -97,21 +72,9 @@ impl DdlRun {
             }
             _ => (Seq(0), Attempt::None),
         };
-        let outcome = DdlOutcome::begin(progress, ddl, &wanted);
-        let at = DdlContext {
-            ddl: with_mode(ddl, request.mode),
-            outcome,
-            server: session.flavor().server(),
-            protected,
-            mode: request.mode,
-            meta,
-            job,
-            wanted,
-            role,
-            policy: request.policy,
-            existing_rows: request.existing_rows,
-            is_paired: request.is_paired,
-        };
+        let restarts = request.restarts;
+        let approval = request.approval;
+        let at = DdlContext::new(ddl, request, committer);
         let mut run = Self {
             session,
             marker: Marker::new(&at.meta, &at.job),
@@ -120,7 +83,7 @@ impl DdlRun {
                 .gaps()
                 .map(|(name, successor)| Gap::new(&progress.tables, name, successor))
                 .collect(),
-            restarts: request.restarts,
+            restarts,
             seq,
             attempt,
             plan: StepPlan::default(),
@@ -129,8 +92,7 @@ impl DdlRun {
             has_objection: false,
         };
         let missing = run.at.missing_features();
-        let reasons: Vec<ApprovalReason> = request
-            .approval
+        let reasons: Vec<ApprovalReason> = approval
             .into_iter()
             .chain((!missing.is_empty()).then_some(ApprovalReason::Feature))
             .collect();
@@ -197,7 +159,7 @@ impl DdlRun {
                     Some(table) => inspect::definition(&mut self.session, table.target_name()).await?,
                     None => None,
                 };
-                (alteration::definition_hash(&current.unwrap_or_default()), Vec::new())
+                (definition_hash(&current.unwrap_or_default()), Vec::new())
             }
         };
         let known = reasons.len();
@@ -246,6 +208,9 @@ impl DdlRun {
                         .plan
                         .alteration
                         .insert(alteration::plan(session, at, step, earlier).await?);
+                    if let Some(reason) = &alteration.resync_reason {
+                        info!(table = %step.tables()[0], reason, "the schema change requires a resynchronization of the table");
+                    }
                     objection = objection.or(alteration.objection.take());
                     self.planned_attempt = alteration.change.as_ref().map(TargetChange::attempt);
                 }
@@ -383,15 +348,6 @@ impl DdlRun {
         committer.owner().close_session(self.session).await?;
         Ok((seq, tables))
     }
-}
-
-/// Returns the schema change with the steps that this mode requires.
-fn with_mode(ddl: &Ddl, mode: DdlMode) -> Ddl {
-    let mut ddl = ddl.clone();
-    if mode == DdlMode::Skip {
-        ddl.skip_creation();
-    }
-    ddl
 }
 
 /// Returns the checksum that shows whether an `EXCHANGE PARTITION` has run, because a second run would undo it. If the partition and

@@ -3,6 +3,7 @@
 //! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
+use peer_replication::ddl::takeover::definition_hash;
 use peer_replication::diagnostic::{Action, Disposition};
 use peer_schema::definition::{CheckConstraint, ForeignKey, TableDefinition};
 use peer_schema::quote;
@@ -14,7 +15,6 @@ use tracing::warn;
 use crate::error::Error;
 use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
-use crate::sink::ddl::alteration::definition_hash;
 use crate::sink::ddl::foreign_keys;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::tables::{contracts, create, ddl_session};
@@ -113,17 +113,9 @@ async fn prepare_children(session: &mut Session, live: &TableName) -> Result<(),
     if server.is_mariadb() || !server.is_after_mysql_5_7() {
         return Ok(());
     }
-    let sql = format!(
-        "SELECT DISTINCT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS \
-         WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
-        quote::text(&live.schema),
-        quote::text(&live.table)
-    );
     let old = inspect::definition(session, live).await?.unwrap_or_default();
     let new = inspect::definition(session, &staging_name(live)).await?.unwrap_or_default();
-    for (schema, name) in session.rows::<(String, String)>(sql).await? {
-        let name = TableName::new(schema, name);
-        let child = inspect::definition(session, &name).await?.unwrap_or_default();
+    for (name, child) in children(session, live).await? {
         for key in child.foreign_keys.iter().filter(|key| key.parent == *live) {
             if !can_refer(&child, key, &new) {
                 return Err(Error::unsuitable(
@@ -149,7 +141,24 @@ async fn prepare_children(session: &mut Session, live: &TableName) -> Result<(),
     Ok(())
 }
 
-fn can_refer(child: &TableDefinition, key: &ForeignKey, parent: &TableDefinition) -> bool {
+/// Returns the tables that have a foreign key to `parent`, with their definitions.
+pub(super) async fn children(session: &mut Session, parent: &TableName) -> Result<Vec<(TableName, TableDefinition)>, Error> {
+    let sql = format!(
+        "SELECT DISTINCT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS \
+         WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {}",
+        quote::text(&parent.schema),
+        quote::text(&parent.table)
+    );
+    let mut children = Vec::new();
+    for (schema, name) in session.rows::<(String, String)>(sql).await? {
+        let name = TableName::new(schema, name);
+        let definition = inspect::definition(session, &name).await?.unwrap_or_default();
+        children.push((name, definition));
+    }
+    Ok(children)
+}
+
+pub(super) fn can_refer(child: &TableDefinition, key: &ForeignKey, parent: &TableDefinition) -> bool {
     let is_compatible = |(own, referenced): (&String, &String)| {
         let columns = child
             .column(own)
@@ -205,16 +214,35 @@ pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSche
 /// Drops `other`, and redirects the foreign keys that referenced it to `live`. To do so, it atomically renames `live` to `other`
 /// and back. A table that is renamed takes over any dangling foreign keys that reference its new name, and those keys follow it
 /// through the second rename.
-async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &TableName) -> Result<(), Error> {
-    create::drop_table(session, meta, other).await?;
+pub(super) async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &TableName) -> Result<(), Error> {
+    let was_referenced = table_exists(session, other).await? && drop_parent(session, meta, other).await?;
+    // An earlier attempt may have dropped the table.
     let sql = format!(
         "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {} LIMIT 1",
         quote::text(&other.schema),
         quote::text(&other.table)
     );
-    if !session.exists(sql).await? || !table_exists(session, live).await? {
+    if !(was_referenced || session.exists(sql).await?) || !table_exists(session, live).await? {
         return Ok(());
     }
     let sql = format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other));
     ddl_session::statement(session, &sql, &[live]).await
+}
+
+/// Drops a table, and returns whether a foreign key referenced it. The server's own check also finds the keys of tables that the job's
+/// account cannot see.
+async fn drop_parent(session: &mut Session, meta: &Meta, table: &TableName) -> Result<bool, Error> {
+    /// `ER_ROW_IS_REFERENCED`, `ER_ROW_IS_REFERENCED_2` and `ER_FK_CANNOT_DROP_PARENT`.
+    const IS_REFERENCED: [u16; 3] = [1217, 1451, 3730];
+    session.execute("SET SESSION foreign_key_checks = ON").await?;
+    let dropped = create::drop_table(session, meta, table).await;
+    if !dropped.as_ref().is_err_and(Error::is_connection_gone) {
+        session.execute("SET SESSION foreign_key_checks = OFF").await?;
+    }
+    match dropped {
+        Err(error) if error.server_code().is_some_and(|code| IS_REFERENCED.contains(&code)) => {
+            create::drop_table(session, meta, table).await.map(|()| true)
+        }
+        dropped => dropped.map(|()| false),
+    }
 }

@@ -13,11 +13,11 @@ use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use peer_replication::job::MysqlSink;
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 use peer_replication::scope::JobScope;
-use peer_replication::stream::{CopyRow, TransactionSet};
+use peer_replication::stream::{Catalog, CopyRow, TransactionSet};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
-use peer_schema::table::target_table::staging_name;
+use peer_schema::table::target_table::{rebuilt_name, replaced_name, staging_name};
 use tracing::warn;
 
 use crate::connector::{Connector, Database};
@@ -182,7 +182,7 @@ impl Ownership {
         Ok(Some((found, epoch)))
     }
 
-    async fn drop_staging_tables(&self, session: &mut Session, job: &JobId) -> Result<(), Error> {
+    async fn drop_helper_tables(&self, session: &mut Session, job: &JobId) -> Result<(), Error> {
         // A job whose definitions are damaged must still be purged.
         let tables = progress_store::read_tables(session, &self.meta, job).await;
         for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
@@ -192,6 +192,20 @@ impl Ownership {
             session.execute(format!("DROP TABLE IF EXISTS {staging}")).await?;
             warn!(table = %live, "the job was purged while the table was being copied again; the table is stale and lacks its \
                 foreign keys");
+        }
+        let catalog: Option<Catalog> = progress_store::read_json(session, &self.meta, job, "catalog")
+            .await
+            .unwrap_or_default();
+        for rebuild in catalog.iter().flat_map(Catalog::rebuilds) {
+            let rebuilt = quote::table(&rebuilt_name(&rebuild.target));
+            let replaced = quote::table(&replaced_name(&rebuild.target));
+            // If the job ended in the middle of the swap, foreign keys may still refer to the old table, which must then stay.
+            session.execute("SET SESSION foreign_key_checks = 1").await?;
+            let dropped = session.execute(format!("DROP TABLE IF EXISTS {rebuilt}, {replaced}")).await;
+            session.execute("SET SESSION foreign_key_checks = 0").await?;
+            if let Err(error) = dropped {
+                warn!(table = %rebuild.target, %error, "the helper table of an online schema change cannot be dropped");
+            }
         }
         Ok(())
     }
@@ -312,7 +326,7 @@ impl OwnershipStore for Ownership {
         self.meta.ensure(&mut session).await?;
         let exists = self.evict(&mut session, request, "").await?.is_some();
         if exists {
-            self.drop_staging_tables(&mut session, &request.job).await?;
+            self.drop_helper_tables(&mut session, &request.job).await?;
             self.delete_rows(&mut session, request).await?;
         }
         session.close().await;

@@ -8,6 +8,8 @@ mod json_literal;
 pub(crate) mod literal;
 mod load_data;
 mod packet;
+pub(crate) mod page_reads;
+pub(crate) mod rebuild_sql;
 pub(crate) mod row_events;
 mod spill;
 pub(crate) mod statement;

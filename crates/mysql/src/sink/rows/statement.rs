@@ -465,7 +465,7 @@ impl TableSql {
         self.rows(rows, limits, &self.insert)
     }
 
-    fn rows<'a>(
+    pub(super) fn rows<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,
         limits: StatementLimits,

@@ -55,14 +55,14 @@ pub(super) fn lock_template(table: &TableSchema, name: &str, key_list: &str, che
     }
 }
 
-fn on_index(table: &TableSchema, verb: &str) -> String {
+pub(super) fn on_index(table: &TableSchema, verb: &str) -> String {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     format!("{verb} FORCE INDEX ({index}) WHERE")
 }
 
 /// Selects rows by key, using the key's index. In a tuple comparison, an ENUM or SET never equals a number (tried on 9.7: no row
 /// found). Keys with such columns are therefore written as individual conditions, which costs twice as much per row.
-fn by_key(table: &TableSchema, operation: &'static str, verb: &str, key_list: &str) -> StatementTemplate {
+pub(super) fn by_key(table: &TableSchema, operation: &'static str, verb: &str, key_list: &str) -> StatementTemplate {
     let key_columns = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
     let from = on_index(table, verb);

@@ -6,6 +6,8 @@
 //! Consecutive chunks belong to one state of the source and share no key (docs/algorithms/copy.md). Groups and chunks are never
 //! in flight together.
 //!
+//! While the target waits for its disk, one large group is in flight instead, and the other connections read its pages ahead.
+//!
 //! When a transaction fails, all later ones are rolled back and `writer` applies them again one by one, because the failure may
 //! be due to the parallel execution alone.
 
@@ -14,6 +16,7 @@ use std::time::Duration;
 
 use peer_flow::join::unwrap_join;
 use peer_replication::apply::dependencies::{self, Schedule, WriteSet};
+use peer_replication::apply::read_ahead::{DiskWatch, SLICE_ROWS};
 use peer_replication::apply::{Completion, Concurrency, ConnectionRefusals, Group, RowCheck, TableEffect, WriterLimit};
 use peer_replication::ids::Seq;
 use peer_replication::job::{ApplySpec, ThreadLimit};
@@ -34,6 +37,7 @@ use crate::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables, group_statements};
 use crate::sink::writer::TransactionWriter;
+use crate::sink::writer::read_ahead::{self, PageReaders, ReadAhead};
 
 /// Time between two samples of the target's load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,6 +81,8 @@ struct Ticket {
     /// The job's progress once this work is committed.
     next: NextProgress,
     weight: u64,
+    /// The connections that read ahead for this work.
+    readers: usize,
 }
 
 #[derive(Debug)]
@@ -133,6 +139,8 @@ pub struct CommitQueue {
     chunks: SerialFallback,
     concurrency: Concurrency,
     refusals: ConnectionRefusals,
+    disk: DiskWatch,
+    readers: PageReaders,
     /// No more work is taken while this many bytes are in flight.
     weight_max: u64,
     max_threads_running: ThreadLimit,
@@ -150,6 +158,8 @@ impl Default for CommitQueue {
             chunks: SerialFallback::default(),
             concurrency: Concurrency::default(),
             refusals: ConnectionRefusals::default(),
+            disk: DiskWatch::default(),
+            readers: PageReaders::default(),
             weight_max: u64::MAX,
             max_threads_running: ThreadLimit::default(),
             began: Instant::now(),
@@ -174,7 +184,29 @@ impl CommitQueue {
     /// Returns the maximum memory size of one group, chosen so that the groups on all connections together stay within the memory
     /// limit.
     pub(crate) fn group_weight(&self) -> u64 {
+        if self.reads_ahead() {
+            return self.weight_max;
+        }
         self.weight_max / (self.concurrency.limit() as u64 + 1).max(4)
+    }
+
+    /// Whether groups are in flight on a target that waits for its disk.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.disk.waits_for_disk() && !self.is_empty() && !self.has_chunks()
+    }
+
+    /// Whether a group with this many row changes is better submitted than applied alone, even if nothing else is waiting.
+    pub(crate) fn speeds_up(&self, changes: u64) -> bool {
+        self.reads_ahead() && changes > SLICE_ROWS as u64 || self.disk.is_probe_due(self.began.elapsed(), changes)
+    }
+
+    fn reads_ahead(&self) -> bool {
+        self.disk.waits_for_disk() && self.concurrency.spare() > 0
+    }
+
+    /// Returns the number of connections that the job may use at present.
+    pub(crate) fn connection_limit(&self) -> usize {
+        self.concurrency.limit()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -197,6 +229,9 @@ impl CommitQueue {
     }
 
     pub fn has_room(&self) -> bool {
+        if self.reads_ahead() && !self.has_chunks() {
+            return self.in_flight.is_empty();
+        }
         self.in_flight.len() < self.concurrency.limit() && self.weight() < self.weight_max
     }
 
@@ -227,8 +262,13 @@ impl CommitQueue {
         let mut schedule = Schedule::default();
         let mut writes = WriteSet::default();
         let mut commit_us = 0;
+        let mut readers = 0;
         match &work {
             Work::Group(group) => {
+                self.probe_disk(group, writer).await?;
+                if self.reads_ahead() && ReadAhead::can_slice(&group.tables) {
+                    readers = self.concurrency.spare().saturating_sub(self.in_flight.len());
+                }
                 next.add(group);
                 commit_us = group.commit_us;
                 let in_flight: Vec<_> = self.in_flight.iter().map(|in_flight| &in_flight.ticket.writes).collect();
@@ -245,6 +285,12 @@ impl CommitQueue {
                 }
             }
         }
+        // Writers and readers share the job's limit.
+        if readers > 0 {
+            close_all(std::mem::take(&mut self.idle), writer.committer.owner()).await?;
+        } else {
+            self.readers.close_idle(Duration::ZERO).await;
+        }
         let (committed, is_committed) = watch::channel(false);
         let transaction = QueuedTransaction {
             tables: tables_of(&work, writer.tables)?,
@@ -253,13 +299,43 @@ impl CommitQueue {
             frame: writer.committer.commit_frame(&next, commit_us),
             predecessor: self.in_flight.back().map(|in_flight| in_flight.is_committed.clone()),
             committed,
+            read_ahead: (readers > 0).then(|| {
+                let database = writer.committer.owner().database().clone();
+                ReadAhead::new(self.readers.clone(), database, readers)
+            }),
         };
         let weight = work.weight();
         self.in_flight.push_back(InFlight {
             task: AbortOnDropHandle::new(tokio::spawn(transaction.run(session, work))),
             is_committed,
-            ticket: Ticket { writes, next, weight },
+            ticket: Ticket {
+                writes,
+                next,
+                weight,
+                readers,
+            },
         });
+        Ok(())
+    }
+
+    /// Finds out whether the rows of the group are in the target's memory, unless that has been done recently.
+    async fn probe_disk(&mut self, group: &Group, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
+        if !self.disk.is_probe_due(self.began.elapsed(), group.changes) {
+            return Ok(());
+        }
+        let Some(effect) = group.tables.iter().max_by_key(|effect| effect.rows() + effect.in_order.len()) else {
+            return Ok(());
+        };
+        let owner = writer.committer.owner();
+        let began = self.began.elapsed();
+        let probe = read_ahead::probe(&mut *owner.control().await?, writer.tables.get(effect.table)?, effect).await?;
+        let was_waiting = self.disk.waits_for_disk();
+        // The statements of a cascade find their own pages, so they gain nothing from larger groups.
+        let probe = probe.filter(|_| ReadAhead::can_slice(&group.tables));
+        self.disk.record(began, self.began.elapsed(), probe);
+        if self.disk.waits_for_disk() && !was_waiting {
+            info!(job = %owner.job().name, "the target waits for its disk, so the job reads ahead");
+        }
         Ok(())
     }
 
@@ -270,7 +346,8 @@ impl CommitQueue {
         }
         self.load_sampled_at = Instant::now();
         let load = ServerLoad::read(&mut *owner.control().await?).await?;
-        let others = load.threads_running.saturating_sub(self.in_flight.len() as u64);
+        let own: usize = self.in_flight.iter().map(|in_flight| 1 + in_flight.ticket.readers).sum();
+        let others = load.threads_running.saturating_sub(own as u64);
         let is_busy = self.max_threads_running.is_exceeded_by(others) || load.is_short_of_connections;
         if is_busy && self.concurrency.limit() > 1 {
             info!(job = %owner.job().name, ?load, "the target is busy, so the job uses fewer connections");
@@ -285,15 +362,21 @@ impl CommitQueue {
         match self.connection(owner).await {
             Ok(session) => self.release(session),
             Err(error) if !self.is_empty() && error.is_connection_limit() => {
-                let connections = self.refusals.record(self.began.elapsed(), self.in_flight.len());
-                self.concurrency.set_max(connections);
-                self.concurrency.reduce_to(connections);
+                let connections = self.record_refusal(self.in_flight.len());
                 info!(job = %owner.job().name, connections, %error, "the target limits the job's connections");
                 return Ok(false);
             }
             Err(error) => return Err(error),
         }
         Ok(true)
+    }
+
+    /// Lowers the limit because the server has refused a connection while `in_use` others were open. Returns the new limit.
+    fn record_refusal(&mut self, in_use: usize) -> usize {
+        let connections = self.refusals.record(self.began.elapsed(), in_use);
+        self.concurrency.set_max(connections);
+        self.concurrency.reduce_to(connections);
+        connections
     }
 
     /// While the target refuses new connections, gives an idle one to a committer that would have to open its own.
@@ -308,6 +391,7 @@ impl CommitQueue {
 
     /// Closes idle connections before other work needs new ones.
     pub(crate) async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
+        self.readers.close_idle(Duration::ZERO).await;
         let kept = self.idle.len().min(self.refusals.idle_max());
         close_all(self.idle.split_off(kept), owner).await
     }
@@ -361,7 +445,11 @@ impl CommitQueue {
             commit_time,
             was_saturated: self.in_flight.len() + 1 >= self.concurrency.limit(),
         };
-        self.concurrency.completed(self.began.elapsed(), completion);
+        if ticket.readers == 0 {
+            self.concurrency.completed(self.began.elapsed(), completion);
+        } else if let Some(readers) = self.readers.close_if_refused().await {
+            self.record_refusal(readers + 1);
+        }
         Ok(vec![CompletedWork { seq, work }])
     }
 
@@ -421,6 +509,7 @@ impl CommitQueue {
 
     /// Closes connections that were idle for a while.
     pub(crate) async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
+        self.readers.close_idle(IDLE_MAX).await;
         let idle = std::mem::take(&mut self.idle);
         let (old, kept) = idle
             .into_iter()
@@ -431,6 +520,7 @@ impl CommitQueue {
 
     /// Closes the idle connections. Busy connections are closed when their tasks end.
     pub(crate) async fn close(self) {
+        self.readers.close_idle(Duration::ZERO).await;
         for session in self.idle {
             session.close().await;
         }
@@ -461,6 +551,7 @@ struct QueuedTransaction {
     /// Becomes true when the previous transaction commits. The channel closes if that transaction fails.
     predecessor: Option<watch::Receiver<bool>>,
     committed: watch::Sender<bool>,
+    read_ahead: Option<ReadAhead>,
 }
 
 impl QueuedTransaction {
@@ -478,7 +569,8 @@ impl QueuedTransaction {
     /// After an error the transaction is rolled back, unless the connection is gone.
     async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
         let Schedule { early, late } = std::mem::take(&mut self.schedule);
-        let mark = self.frame.origin_mark.as_deref();
+        let mark = self.frame.origin_mark.clone();
+        let mark = mark.as_deref();
         let executed = match work {
             Work::Group(_) => {
                 let has_events = self.tables.values().any(|table| table.events.is_some());
@@ -487,9 +579,7 @@ impl QueuedTransaction {
                 if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
                     return Err(GroupFailure::NEEDS_REPLAY);
                 }
-                let statements = self.statements(session, &early).map_err(GroupFailure::Other)?;
-                drop(early);
-                session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine)
+                self.write(session, mark, early).await.map(|()| LoadOutcome::Fine)
             }
             Work::Chunks(chunks, _) => match chunks.as_slice() {
                 [chunk] => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
@@ -500,7 +590,7 @@ impl QueuedTransaction {
         // This keeps the check out of the part that runs in order.
         let checked = session.check_written_tables().await.map_err(GroupFailure::Other);
         session.rollback_on_error(checked).await?;
-        let late = self.statements(session, &late).map_err(GroupFailure::Other);
+        let late = self.prepare(session, late).map_err(GroupFailure::Other);
         let late = session.rollback_on_error(late).await?;
         if let Some(predecessor) = &mut self.predecessor
             && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
@@ -508,13 +598,48 @@ impl QueuedTransaction {
             session.rollback().await.map_err(GroupFailure::Other)?;
             return Ok(TransactionOutcome::RolledBack);
         }
-        let executed = session.execute(&late).await;
+        let executed = self.execute(session, None, &late).await;
         session.rollback_on_error(executed).await?;
         let began = Instant::now();
         let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
         session.rollback_on_error(committed).await?;
         self.committed.send_replace(true);
         Ok(TransactionOutcome::Committed(load_outcome, began.elapsed()))
+    }
+
+    async fn write(
+        &mut self,
+        session: &mut ApplySession,
+        mark: Option<&str>,
+        effects: Vec<TableEffect>,
+    ) -> Result<(), GroupFailure> {
+        let statements = self.prepare(session, effects)?;
+        self.execute(session, mark, &statements).await
+    }
+
+    /// Returns the statements for the effects, or hands the effects to the read-ahead and returns none.
+    fn prepare(&mut self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, Error> {
+        match &mut self.read_ahead {
+            Some(read_ahead) => read_ahead.extend(effects, &self.tables).map(|()| Vec::new()),
+            None => self.statements(session, &effects),
+        }
+    }
+
+    /// Writes the origin mark `mark`, and what `prepare` has prepared.
+    async fn execute(
+        &mut self,
+        session: &mut ApplySession,
+        mark: Option<&str>,
+        statements: &[CheckedStatement],
+    ) -> Result<(), GroupFailure> {
+        session.execute_marked(mark, statements).await?;
+        while let Some(read_ahead) = &mut self.read_ahead
+            && let Some(slice) = read_ahead.next(&self.tables).await?
+        {
+            let statements = self.statements(session, &[slice])?;
+            session.execute(&statements).await?;
+        }
+        Ok(())
     }
 
     fn statements(&self, session: &ApplySession, effects: &[TableEffect]) -> Result<Vec<CheckedStatement>, Error> {

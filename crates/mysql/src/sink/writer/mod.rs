@@ -18,6 +18,7 @@ use crate::sink::target_tables::{GROUP_ROWS_MIN, PREFER_SQL, TargetTables};
 pub(crate) mod commit_queue;
 pub(crate) mod empty_transactions;
 pub(crate) mod multipart_transaction;
+mod read_ahead;
 
 pub use commit_queue::{CommitQueue, CompletedWork, Work};
 pub use multipart_transaction::MultipartTransaction;

@@ -35,12 +35,8 @@ impl GhostRows {
     }
 
     pub(crate) fn add(&self, ghost: &TableName, changes: &[Change]) {
-        let growth = |change: &Change| {
-            let (before, after) = change.images();
-            i64::from(after.is_some()) - i64::from(before.is_some())
-        };
         if let Some(count) = self.0.lock().get_mut(ghost) {
-            *count += changes.iter().map(growth).sum::<i64>();
+            *count += changes.iter().map(Change::growth).sum::<i64>();
         }
     }
 

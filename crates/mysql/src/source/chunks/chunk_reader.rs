@@ -4,6 +4,7 @@
 //! reads. Rows are returned as canonical bytes. A failed query always results in an error or a discarded chunk, and is never
 //! mistaken for the end of a table. It holds the rows of one chunk, bounded in bytes.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -17,11 +18,12 @@ use peer_schema::filter::RowFilter;
 use peer_schema::quote;
 use peer_schema::row::auto_increment::counter_column;
 use peer_schema::row::{Key, Row};
-use peer_schema::table::{ColumnRole, RowKey, TableSchema};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::{ColumnKind, ColumnRole, RowKey, TableSchema};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::canonical::{self, CanonicalError, RowEncoder, encode_key};
+use crate::canonical::{self, CanonicalError, JsonShapes, RowEncoder, encode_key};
 use crate::connector::Database;
 use crate::error::Error;
 use crate::error_fix::NOT_COMPUTABLE;
@@ -44,6 +46,8 @@ const YIELD_DELAY: Duration = Duration::from_millis(200);
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of consecutive reads that may lose their connection. If one more does, the source flow fails and is retried.
 const LOST_MAX: u32 = 3;
+/// Maximum number of tables whose JSON paths a reader remembers. It exceeds the number that are read at once.
+const SHAPED_TABLES_MAX: usize = 32;
 /// Server error: the table's definition changed after the snapshot was opened, so the table cannot be read in that snapshot.
 const DEFINITION_CHANGED: u16 = 1412;
 
@@ -93,6 +97,8 @@ pub struct ChunkReader {
     calm_at: Instant,
     /// Whether the last measurement found the server busy.
     is_throttled: bool,
+    /// For the tables with JSON columns that are being read.
+    shapes: HashMap<TableName, JsonShapes>,
 }
 
 impl ChunkReader {
@@ -109,6 +115,7 @@ impl ChunkReader {
             lost: 0,
             calm_at: Instant::now(),
             is_throttled: false,
+            shapes: HashMap::new(),
         })
     }
 
@@ -300,8 +307,33 @@ impl ChunkReader {
     /// The connection failed or the rows do not match the table's definition.
     pub async fn select_range(&mut self, table: &TableSchema, range: &KeyRange, bytes_max: u64) -> Result<Selected, Error> {
         let rest = rows_in_range(table, range, &filter_sql(table)?)?;
-        self.select(table, canonical::select_rows(table, self.session.flavor(), &rest), bytes_max)
-            .await
+        let flavor = self.session.flavor();
+        let with_all_types = canonical::select_rows(table, flavor, &rest);
+        if !flavor.has_json_type() || table.columns.iter().all(|column| column.kind != ColumnKind::Json) {
+            return self.select(table, with_all_types, bytes_max).await;
+        }
+        let mut shapes = self.shapes.remove(&table.name).unwrap_or_default();
+        let mut selected = None;
+        if let JsonShapes::Known(paths) = &shapes {
+            let mut encoder = RowEncoder::at_paths(table, paths);
+            let sql = canonical::select_rows_at_paths(table, flavor, paths, &rest);
+            selected = Some(self.collect(table, &mut encoder, sql, bytes_max).await?).filter(|_| !encoder.has_missed_type());
+        }
+        let selected = match selected {
+            Some(selected) => selected,
+            None => {
+                let selected = self.select(table, with_all_types, bytes_max).await?;
+                if let Selected::Rows(rows) = &selected {
+                    shapes.learn(table, rows);
+                }
+                selected
+            }
+        };
+        if self.shapes.len() >= SHAPED_TABLES_MAX {
+            self.shapes.clear();
+        }
+        self.shapes.insert(table.name.clone(), shapes);
+        Ok(selected)
     }
 
     /// Returns the high mark of a chunk, which is the current end of the binlog (step 6).
@@ -314,6 +346,16 @@ impl ChunkReader {
 
     /// Runs a query whose columns are those of `canonical::select_list`.
     pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
+        self.collect(table, &mut RowEncoder::new(table), sql, bytes_max).await
+    }
+
+    async fn collect(
+        &mut self,
+        table: &TableSchema,
+        encoder: &mut RowEncoder<'_>,
+        sql: String,
+        bytes_max: u64,
+    ) -> Result<Selected, Error> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let collect = |row: Row, _: &[Value]| {
@@ -322,7 +364,7 @@ impl ChunkReader {
             // Always accept the first row, because a row that is larger than the limit must still be copied.
             bytes <= bytes_max || rows.len() == 1
         };
-        Ok(match self.visit_rows(table, sql, collect).await? {
+        Ok(match self.visit_rows(table, encoder, sql, collect).await? {
             Selected::Rows(_) => Selected::Rows(rows),
             other => other,
         })
@@ -336,7 +378,7 @@ impl ChunkReader {
         sql: String,
         visit: impl FnMut(Row, &[Value]) -> bool,
     ) -> Result<bool, Error> {
-        let selected = self.visit_rows(table, sql, visit).await?;
+        let selected = self.visit_rows(table, &mut RowEncoder::new(table), sql, visit).await?;
         Ok(matches!(selected, Selected::Rows(_) | Selected::TooLarge))
     }
 
@@ -344,10 +386,11 @@ impl ChunkReader {
     async fn visit_rows(
         &mut self,
         table: &TableSchema,
+        encoder: &mut RowEncoder<'_>,
         sql: String,
         visit: impl FnMut(Row, &[Value]) -> bool,
     ) -> Result<Selected, Error> {
-        let reading = async |conn: &mut Conn| encode_rows(conn, table, sql, visit).await;
+        let reading = async |conn: &mut Conn| encode_rows(conn, encoder, sql, visit).await;
         match self.run_yielding(table, "a chunk", reading).await {
             Ok(Some(Ok(true))) => Ok(Selected::Rows(Vec::new())),
             Ok(Some(Ok(false))) => {
@@ -470,11 +513,10 @@ pub(super) fn rows_in_range(table: &TableSchema, range: &KeyRange, filter: &str)
 /// Streams and encodes the rows. Returns false as soon as `visit` does.
 async fn encode_rows(
     conn: &mut Conn,
-    table: &TableSchema,
+    encoder: &mut RowEncoder<'_>,
     sql: String,
     mut visit: impl FnMut(Row, &[Value]) -> bool,
 ) -> mysql_async::Result<Result<bool, CanonicalError>> {
-    let mut encoder = RowEncoder::new(table);
     let mut result = conn.exec_iter(sql, ()).await?;
     while let Some(row) = result.next().await? {
         let values = row.unwrap();

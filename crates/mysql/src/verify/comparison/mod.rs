@@ -26,8 +26,8 @@ use peer_replication::diagnostic::{Disposition, ErrorCode};
 use peer_replication::redactable;
 use peer_replication::stream::TransactionSet;
 use peer_replication::verify::{
-    DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, Repair, RowDifference, RowDigest, RowsRequest, RowsResponse,
-    Suspects, TableResult, VerifyReport, outline,
+    DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, ROWS_MAX, RangeDigest, Repair, RowDifference, RowDigest, RowsDigest,
+    RowsRequest, RowsResponse, Suspects, TableResult, VerifyReport, outline,
 };
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
@@ -39,6 +39,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::Database;
 use crate::error::Error;
+use crate::source::chunks::chunk_reader::KeyRange;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::verify::export::ExportWriter;
 use crate::verify::limits::too_many_differences;
@@ -131,13 +132,15 @@ pub struct VerifyArgs {
 ///
 /// # Errors
 /// A database or the source's peer does not respond, or the job has ended. The report shows how far the comparison got.
-pub fn run(args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
+pub fn run(mut args: VerifyArgs) -> BoxFuture<'static, Result<(), FlowError>> {
     Box::pin(async move {
-        let at_once = if args.report.borrow().order.copy_run.is_some() {
-            CONCURRENT_TABLES
-        } else {
-            1
-        };
+        let is_of_copy = args.report.borrow().order.copy_run.is_some();
+        let at_once = if is_of_copy { CONCURRENT_TABLES } else { 1 };
+        if is_of_copy {
+            for table in &mut args.tables {
+                Arc::make_mut(table).state.uses_checksums = true;
+            }
+        }
         let batches = args.small_tables.chunks(TABLES_PER_SUMMARY).map(<[usize]>::to_vec);
         let others = (0..args.tables.len()).filter(|at| args.small_tables.binary_search(at).is_err());
         // Keep the order in which the tables are copied.
@@ -389,22 +392,13 @@ impl<'a> TableComparison<'a> {
             if let Some(next) = next.clone().filter(|_| order.rows_per_s == 0) {
                 asked.push_back(self.prefetch(question(Some(next))));
             }
-            let mut rows = 0;
-            let mut differing = Vec::new();
-            for range in answer.ranges {
-                if let Some(expected) = &range.digest {
-                    rows += expected.rows;
-                    if self.target.digester().range(low.as_ref(), range.high.as_ref()).await? != *expected {
-                        differing.push(OpenRange {
-                            low: low.clone(),
-                            high: range.high.clone(),
-                            part_rows: LARGE_PART_ROWS,
-                            rechecks: 0,
-                        });
-                    }
-                }
-                low = range.high;
+            let mut expected = Vec::new();
+            for RangeDigest { high, digest } in answer.ranges {
+                let low = std::mem::replace(&mut low, high.clone());
+                expected.extend(digest.map(|digest| (KeyRange { low, high }, digest)));
             }
+            let rows = expected.iter().map(|(_, digest)| digest.rows).sum();
+            let differing = self.differing_ranges(&expected).await?;
             match self.table.key {
                 None if !differing.is_empty() => self.compare_buckets(rows).await?,
                 _ => self.compare_ranges(differing).await?,
@@ -420,6 +414,27 @@ impl<'a> TableComparison<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the ranges whose digests on the target are not the expected ones, in key order.
+    async fn differing_ranges(&mut self, expected: &[(KeyRange, RowsDigest)]) -> Result<Vec<OpenRange>, Error> {
+        let args = self.args;
+        let mut borrowed = Vec::new();
+        for _ in 1..connections_per_table(args).min(expected.len()) {
+            let table = owned_part(&self.table, self.extra_rows);
+            match args.digesters.acquire(&args.target, &table).await {
+                Err(error) if error.is_connection_limit() => break,
+                digester => borrowed.push(digester?),
+            }
+        }
+        let shares = expected.chunks(expected.len().div_ceil(borrowed.len() + 1).max(1));
+        let digesters = borrowed.iter_mut().chain([&mut self.target]);
+        let comparing = digesters.zip(shares).map(|(digester, share)| find_differing(digester, share));
+        let differing = future::try_join_all(comparing.collect_vec()).await?;
+        for digester in borrowed {
+            args.digesters.release(digester);
+        }
+        Ok(differing.into_iter().flatten().collect())
     }
 
     /// Lists one side's keys after `low`, in that side's own order, and compares the rows with these keys. The target's keys
@@ -761,6 +776,30 @@ impl<'a> TableComparison<'a> {
                 .unwrap_or_else(|error| Err(FlowError::Died(Redactable::sensitive(error.to_string()))))
         })
     }
+}
+
+/// Returns how many of the target's connections digest one table. `peer copy` uses those that too few tables would leave idle.
+fn connections_per_table(args: &VerifyArgs) -> usize {
+    if args.report.borrow().order.copy_run.is_none() {
+        return 1;
+    }
+    let large_tables = args.tables.len() - args.small_tables.len();
+    (CONCURRENT_TABLES / large_tables.max(1)).max(1)
+}
+
+async fn find_differing(target: &mut PooledDigester, expected: &[(KeyRange, RowsDigest)]) -> Result<Vec<OpenRange>, Error> {
+    let mut differing = Vec::new();
+    for (KeyRange { low, high }, digest) in expected {
+        if target.digester().range(low.as_ref(), high.as_ref()).await? != *digest {
+            differing.push(OpenRange {
+                low: low.clone(),
+                high: high.clone(),
+                part_rows: LARGE_PART_ROWS,
+                rechecks: 0,
+            });
+        }
+    }
+    Ok(differing)
 }
 
 /// Returns the target table, with the job's filter if it shares the table with others.

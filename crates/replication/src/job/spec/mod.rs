@@ -297,7 +297,8 @@ impl SourceSpec {
 #[schemars(rename = "snapshot", title = "`[source.snapshot]`")]
 #[serde(default)]
 pub struct CopySpec {
-    /// The number of tables that are read concurrently. Each table takes up to 12 MiB of memory.
+    /// The number of connections that read chunks. Each reads another table, or a part of the same chunk if there are fewer tables.
+    /// Each table takes up to 12 MiB of memory.
     #[schemars(range(min = 1, max = 16), example = 4)]
     // With two, the source's disks stay busy while one table waits for the stream (a guess).
     #[default = 2]
@@ -569,8 +570,8 @@ choice! {
 #[serde(default)]
 pub struct ApplySpec {
     /// The maximum number of source transactions in one target transaction.
-    #[schemars(range(min = 1, max = 100_000), example = 500, extend("x-implied" = "`1000`; for Kafka `100000`"))]
-    #[default = 1000]
+    #[schemars(range(min = 1, max = 100_000), example = 500, extend("x-implied" = "`10000`; for Kafka `100000`"))]
+    #[default = 10_000]
     pub group_transactions: u64,
     /// The maximum total size of the source transactions in one target transaction.
     #[schemars(example = &"16 MiB", extend("x-implied" = "`\"8 MiB\"`; for Kafka `\"64 MiB\"`"))]
