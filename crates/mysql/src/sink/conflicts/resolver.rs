@@ -338,7 +338,8 @@ impl<'a> ConflictResolver<'a> {
             format!("table {table} on the target"),
             format!("the changes to {table} at the target's site to reach the source"),
             "a moment without such changes, because stale rows cannot be told from the rows that they changed",
-            "make sure that the reverse job is running, and pause the writes to this table at the target's site",
+            "make sure that the reverse job is running, and pause the writes at the target's site to this table and to all tables that \
+             cascade to it, until the resynchronization ends",
         ))
     }
 
