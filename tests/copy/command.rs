@@ -756,7 +756,37 @@ fn comparison_on_several_connections_covers_every_range() {
     user.follow_and_kill(|| {});
     user.cluster
         .run(&user.target, &["UPDATE {}.large SET v = 1 WHERE id % 10000 = 77"]);
-    assert_failure(user.copy(&[]), &["5 rows differ"]);
+    let count_connections = || {
+        let fresh_log = [
+            "TRUNCATE mysql.general_log",
+            "SET GLOBAL log_output = 'TABLE', general_log = ON",
+        ];
+        user.cluster.run(&user.target, &fresh_log);
+        assert_failure(user.copy(&[]), &["5 rows differ"]);
+        user.on_target(
+            "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log \
+             WHERE user_host LIKE 'me%' AND argument LIKE '%SUM(CRC32(CRC32(%`large`%'",
+        )
+    };
+    assert_ne!(count_connections(), "1");
+    user.cluster
+        .run(&user.target, &["ALTER USER me WITH MAX_USER_CONNECTIONS 20"]);
+    assert_eq!(count_connections(), "1");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn comparison_distinguishes_binary_values_that_end_in_their_own_checksum() {
+    let user = CopyUser::new("owncrc", &[]);
+    let value = |text: &str| format!("CONCAT('{text}', REVERSE(UNHEX(LPAD(HEX(CRC32('{text}')), 8, '0'))))");
+    user.cluster.on_source(&[
+        "CREATE TABLE {}.tokens (id INT PRIMARY KEY, token BINARY(8))",
+        &format!("INSERT INTO {{}}.tokens VALUES (1, {})", value("aaaa")),
+    ]);
+    user.follow_and_kill(|| {});
+    user.cluster
+        .run(&user.target, &[&format!("UPDATE {{}}.tokens SET token = {}", value("bbbb"))]);
+    assert_failure(user.copy(&[]), &["tokens", "1 row differs"]);
 }
 
 #[test]

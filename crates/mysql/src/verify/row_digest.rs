@@ -513,6 +513,7 @@ fn value_text(column: &Column, flavor: Flavor, hash: ValueHash, ignores_zero_fra
         // All values that end in their own CRC-32, as many binary formats do, have the same CRC-32.
         ColumnKind::Blob { .. } => ValueHash::Sha256.sql(&name),
         ColumnKind::VarBinary { .. } => format!("HEX({name})"),
+        ColumnKind::Binary { .. } if hash == ValueHash::Crc32 => format!("HEX({name})"),
         _ if hash == ValueHash::Crc32 && is_text(column) && column.charset.is_none() => format!("HEX({name})"),
         _ if hash == ValueHash::Crc32 && is_text(column) => hash.sql(&name),
         // Cast strings to bytes. Otherwise the server would convert every number and date in the concatenation to the string's

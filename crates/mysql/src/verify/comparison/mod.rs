@@ -39,6 +39,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::Database;
 use crate::error::Error;
+use crate::server_load::ServerLoad;
 use crate::source::chunks::chunk_reader::KeyRange;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::verify::export::ExportWriter;
@@ -420,11 +421,16 @@ impl<'a> TableComparison<'a> {
     async fn differing_ranges(&mut self, expected: &[(KeyRange, RowsDigest)]) -> Result<Vec<OpenRange>, Error> {
         let args = self.args;
         let mut borrowed = Vec::new();
-        for _ in 1..connections_per_table(args).min(expected.len()) {
+        let wanted = connections_per_table(args).min(expected.len());
+        // A slow digest opens another connection to detect waiting sessions, and fails if the server refuses that.
+        if wanted > 1
+            && ServerLoad::read(self.target.digester().session())
+                .await?
+                .has_spare_connections
+        {
             let table = owned_part(&self.table, self.extra_rows);
-            match args.digesters.acquire(&args.target, &table).await {
-                Err(error) if error.is_connection_limit() => break,
-                digester => borrowed.push(digester?),
+            for _ in 1..wanted {
+                borrowed.push(args.digesters.acquire(&args.target, &table).await?);
             }
         }
         let shares = expected.chunks(expected.len().div_ceil(borrowed.len() + 1).max(1));
