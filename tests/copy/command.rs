@@ -94,6 +94,15 @@ impl CopyUser {
         output_text(&self.command(&self.url(self.target), flags).output().unwrap())
     }
 
+    fn copy_and_list_failed_tables(&self) -> Vec<String> {
+        let output = self.command(&self.url(self.target), &["--json"]).output().unwrap();
+        let first_line = output.stdout.split(|byte| *byte == b'\n').next().unwrap();
+        let result: Value = serde_json::from_slice(first_line).unwrap_or_else(|_| panic!("{:?}", output_text(&output)));
+        let items = result["inventory"].as_array().unwrap().iter();
+        let failed = items.filter(|item| item["kind"] == "table" && item["outcome"] == "failed");
+        failed.map(|item| item["name"].as_str().unwrap().to_owned()).collect()
+    }
+
     fn copy_server(&self, flags: &[&str]) -> (Option<i32>, String) {
         let [source, target] = [self.cluster.source, self.target].map(|server| format!("mysql://me@127.0.0.1:{}", server.port));
         output_text(&self.command_from(&source, &target, flags).output().unwrap())
@@ -735,13 +744,7 @@ fn batches_of_small_tables_hide_neither_a_rejected_row_nor_a_difference() {
         "ALTER TABLE {}.t40 MODIFY v SMALLINT",
         "UPDATE {}.t50 SET v = 1 WHERE id = 3600",
     ]);
-    let output = user.command(&user.url(user.target), &["--json"]).output().unwrap();
-    let first_line = output.stdout.split(|byte| *byte == b'\n').next().unwrap();
-    let result: Value = serde_json::from_slice(first_line).unwrap_or_else(|_| panic!("{:?}", output_text(&output)));
-    let items = result["inventory"].as_array().unwrap().iter();
-    let failed = items.filter(|item| item["kind"] == "table" && item["outcome"] == "failed");
-    let failed: Vec<_> = failed.map(|item| item["name"].as_str().unwrap()).collect();
-    assert_eq!(failed, ["t10", "t20", "t40", "t50"]);
+    assert_eq!(user.copy_and_list_failed_tables(), ["t10", "t20", "t40", "t50"]);
 }
 
 #[test]
@@ -808,13 +811,10 @@ fn comparison_finds_values_that_have_changed_places() {
             "UPDATE {}.boundary SET a = 'a', b = 'abb' WHERE id = 1",
         ],
     );
-    let output = user.command(&user.url(user.target), &["--json"]).output().unwrap();
-    let first_line = output.stdout.split(|byte| *byte == b'\n').next().unwrap();
-    let result: Value = serde_json::from_slice(first_line).unwrap_or_else(|_| panic!("{:?}", output_text(&output)));
-    let items = result["inventory"].as_array().unwrap().iter();
-    let failed = items.filter(|item| item["kind"] == "table" && item["outcome"] == "failed");
-    let failed: Vec<_> = failed.map(|item| item["name"].as_str().unwrap()).collect();
-    assert_eq!(failed, ["between_columns", "between_rows", "boundary"]);
+    assert_eq!(
+        user.copy_and_list_failed_tables(),
+        ["between_columns", "between_rows", "boundary"]
+    );
 }
 
 #[test]
