@@ -27,11 +27,12 @@ use tracing::{debug, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::{check_request, health, privileged, remote_server, target_state};
+use crate::actors::requests::{check_request, health, job_tables, login_secrets, privileged, remote_server, target_state};
 use crate::actors::source::task::SourceArgs;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::actors::verify::runs;
 use crate::gossip::{Departure, table_sync};
+use crate::telemetry::job_log;
 use crate::transport::accept::IncomingStream;
 use crate::transport::endpoint::IncomingStreams;
 use crate::transport::error::TransportError;
@@ -310,6 +311,9 @@ async fn handle_request(
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain().leave(Departure::of(is_restart)),
         },
+        Request::ListTables { job, query } => Response::TablesListed(Json::new(job_tables::local_tables(own, &job, &query))),
+        Request::ReadLog { job, after_us, count } => Response::LogRead(Json::new(job_log::read(&job, after_us, count as usize))),
+        Request::ListSecrets => Response::SecretsListed(Json::new(login_secrets::local_secrets(own.me()).await)),
         Request::Status { job } => Response::Status(Json::new(own.reports().answer(&job).await?)),
     })
 }

@@ -11,7 +11,7 @@ use peer_cluster::membership::member::{MemberState, Roster};
 use peer_cluster::membership::{SeedContacts, UnreachedSeed};
 use peer_cluster::ownership::FirstSync;
 use peer_flow::disk::{RelayFolder, SpillFolder};
-use peer_flow::sink::VerifyFeeds;
+use peer_flow::sink::{TableStatsByJob, VerifyFeeds};
 use peer_mysql::connector::Connector;
 use peer_mysql::sink::TargetServers;
 use peer_mysql::stages::SharedSources;
@@ -73,6 +73,7 @@ pub struct PeerContext {
     windows: WindowBudget,
     link_rates: LinkRates,
     verify_feeds: VerifyFeeds,
+    table_stats: TableStatsByJob,
     sources: SharedSources,
     targets: TargetServers,
     observed_lags: watch::Sender<Arc<ObservedLags>>,
@@ -94,6 +95,7 @@ impl PeerContext {
             windows: WindowBudget::new(config.memory_bytes / GROWTH_SHARE),
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
             verify_feeds: VerifyFeeds::default(),
+            table_stats: TableStatsByJob::default(),
             observed_lags: watch::Sender::default(),
             seed_contacts: watch::Sender::default(),
         }
@@ -178,6 +180,10 @@ impl PeerContext {
     /// Returns the feeds through which this peer's sinks report changed rows to continuous verification.
     pub fn verify_feeds(&self) -> &VerifyFeeds {
         &self.verify_feeds
+    }
+
+    pub(crate) fn table_stats(&self) -> &TableStatsByJob {
+        &self.table_stats
     }
 
     /// Returns the binlog dumps and sessions that this peer's source tasks share.

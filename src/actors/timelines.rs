@@ -1,4 +1,4 @@
-//! The last hour's history of all jobs, in this peer's memory.
+//! The last day's history of all jobs, in this peer's memory.
 //!
 //! Every peer samples the data that it already receives by gossip. A chart therefore needs no request to another peer, and has no
 //! gap when a job moves or its owner dies. The timelines are empty after a restart.

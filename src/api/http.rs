@@ -58,6 +58,8 @@ static LARGE_BODY: Semaphore = Semaphore::const_new(1);
 /// Paths that are answered however busy the peer is.
 const UNLIMITED_PATHS: [&str; 3] = ["/v1/health", "/v1/ready", "/metrics"];
 
+const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 /// Paths that are open to everyone and report only whether the process works.
 const OPEN: [&str; 2] = ["/v1/health", "/v1/ready"];
 
@@ -141,6 +143,7 @@ fn router(served: HttpState, recorder: Metrics) -> Router {
             "/metrics",
             get(move |State(served), Extension(context)| metrics(served, context, recorder)),
         )
+        .route("/metrics/tables", get(table_metrics))
         .route(SHELL_PATH, post(open_shell))
         .route(JOB_ACTION, post(no_such_action))
         .route(PEER_ACTION, post(no_such_action));
@@ -226,7 +229,15 @@ async fn metrics(served: HttpState, context: RequestContext, recorder: Metrics) 
     }
     let cluster = scrape::cluster_metrics(&*served.peer.runner, &context.caller).await;
     let text = metrics_for(&context.caller, recorder.render()) + &cluster;
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+    ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
+}
+
+async fn table_metrics(State(served): State<HttpState>, Extension(context): Extension<RequestContext>) -> Response {
+    if let Err(error) = Access::read(Role::Viewer, AccessScope::Jobs).check(&context.caller) {
+        return error_response(&error);
+    }
+    let text = scrape::table_metrics(&*served.peer.runner, &context.caller).await;
+    ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
 }
 
 /// Removes the series of jobs that the caller may not see.

@@ -1,15 +1,22 @@
-//! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary.
+//! The part of `/metrics` that is computed on request: the cluster's peers and jobs, and the version of the binary. Also
+//! `/metrics/tables`.
 
 use peer_cluster::access::Caller;
 use peer_cluster::health::JobPhase;
 use peer_cluster::health::evaluation::Attention;
-use peer_flow::metrics::{BUILD_INFO, HEALTH_JOBS, JOB_STATE, JOB_TABLE_JOBS, JOB_VERSION, MEMBERSHIP_PEERS, ScrapeSamples};
+use peer_flow::metrics::{
+    BUILD_INFO, HEALTH_JOBS, JOB_STATE, JOB_TABLE_JOBS, JOB_VERSION, MEMBERSHIP_PEERS, ScrapeSamples, render_table_changes,
+};
 use peer_replication::ids::JobName;
 use strum::VariantArray;
 
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
+use crate::commands::inspect::tables::Tables;
 use crate::commands::{Command, CommandResponse, CommandRunner};
+
+/// Maximum number of tables in one scrape. The jobs share them equally.
+const TABLES_MAX: usize = 2000;
 
 /// Renders the cluster metrics. The counts cover the whole cluster, and are 0 for a state that has no members.
 /// Only the jobs that `caller` may see are named.
@@ -39,4 +46,38 @@ pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller)
         }
     }
     samples.render()
+}
+
+/// Renders the changes of the busiest tables, for those jobs of `caller` whose sinks run on this peer.
+pub(super) async fn table_metrics(runner: &dyn CommandRunner, caller: &Caller) -> String {
+    let members = runner.run(caller, Command::Members(Members)).await;
+    let jobs = runner.run(caller, Command::Jobs(Jobs)).await;
+    let (Ok(CommandResponse::Members(members)), Ok(CommandResponse::Jobs(mut view))) = (members, jobs) else {
+        return String::new();
+    };
+    view.jobs.retain(|job| job.sink.peer.as_ref() == Some(&members.as_seen_by));
+    let mut samples = Vec::new();
+    for job in &view.jobs {
+        let command = Tables {
+            job: JobName(job.name.clone()),
+            filter: None,
+            all: false,
+            busiest: true,
+        };
+        let Ok(CommandResponse::Tables(tables)) = runner.run(caller, Command::Tables(command)).await else {
+            continue;
+        };
+        for table in tables.list.tables.iter().take(TABLES_MAX / view.jobs.len()) {
+            let changes = table.changes;
+            for (operation, count) in [
+                ("insert", changes.inserts),
+                ("update", changes.updates),
+                ("delete", changes.deletes),
+            ] {
+                samples.push(([job.name.clone(), table.source.clone(), operation.to_owned()], count));
+            }
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    render_table_changes(samples)
 }

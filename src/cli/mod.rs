@@ -16,6 +16,7 @@ mod init;
 mod input;
 mod keygen;
 mod login;
+mod logs;
 mod mirror;
 mod option_files;
 mod output;

@@ -15,7 +15,7 @@ use crate::cli::input::read_file;
 use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::secret;
 use crate::cli::{
-    completions, create_accounts, elect, prepare_switch, promote, rejoin, resync, snapshot, watch, watch_job, watch_switch,
+    completions, create_accounts, elect, logs, prepare_switch, promote, rejoin, resync, snapshot, watch, watch_job, watch_switch,
     watch_verification,
 };
 use crate::commands::access::token::TokensView;
@@ -104,6 +104,7 @@ fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
             };
             create_accounts::run(&read_job(&text)?.single("`grants`")?, sides, grants, &cli.peer, cli.json)?;
         }
+        Command::Logs(request) => logs::run(&Client::new(&cli.peer)?, request, cli.json)?,
         Command::Promote(promotion) => promote::run(promotion, &cli.peer, cli.json)?,
         Command::Rejoin(request) => return rejoin::run(request, &cli.peer, cli.json),
         Command::Switch(

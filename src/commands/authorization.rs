@@ -86,9 +86,7 @@ impl<'a> Access<'a> {
         }
         match self.scope {
             AccessScope::Job(job) => check_job(caller, job),
-            AccessScope::Cluster if self.is_change() && !caller.jobs().is_everything() => {
-                Err(out_of_scope(caller, "this command, which affects the whole cluster"))
-            }
+            AccessScope::Cluster if self.is_change() => check_all_jobs(caller, "this command, which affects the whole cluster"),
             _ => Ok(()),
         }
     }
@@ -100,6 +98,14 @@ pub(crate) fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandErr
         return Ok(());
     }
     Err(out_of_scope(caller, &format!("job {job}")))
+}
+
+/// Checks that the caller is not limited to certain jobs. `what` is the subject of the error.
+pub(crate) fn check_all_jobs(caller: &Caller, what: &str) -> Result<(), CommandError> {
+    if caller.jobs().is_everything() {
+        return Ok(());
+    }
+    Err(out_of_scope(caller, what))
 }
 
 fn out_of_scope(caller: &Caller, what: &str) -> CommandError {

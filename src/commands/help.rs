@@ -16,10 +16,13 @@ const NAME_WIDTH: usize = 11;
 /// The headings of the overview, and the commands under each. The daily commands come first.
 const SECTIONS: &[(&str, &str)] = &[
     ("Common commands", "copy submit status jobs members pause resume verify"),
-    ("Prepare a job", "init convert grants check plan"),
+    ("Prepare a job", "init convert grants browse check plan"),
     ("Change a job", "set revert restart move stop purge"),
     ("Change the primary", "switch promote rejoin"),
-    ("Inspect and repair a job", "show history wait conflicts resolve skip resync"),
+    (
+        "Inspect and repair a job",
+        "show logs history wait conflicts resolve skip resync",
+    ),
     ("Run a cluster", "keygen start join node cluster alerts group secret token"),
     ("Other commands", "explain shell completions version hello auth help quit"),
 ];

@@ -185,7 +185,7 @@ fn holds_precondition_is_passed_to_command() {
 
 #[test]
 fn openapi_matches_served_routes() {
-    let others = ["GET /metrics", "GET /v1/health", "GET /v1/ready"].map(str::to_owned);
+    let others = ["GET /metrics", "GET /metrics/tables", "GET /v1/health", "GET /v1/ready"].map(str::to_owned);
     let routes = Command::routes().into_iter();
     let routes = routes.map(|(route, _)| format!("{} {}", route.method, route.path));
     let served: BTreeSet<_> = routes.chain(others).collect();

@@ -420,6 +420,7 @@ impl Command {
 }
 
 commands! {
+    Browse(job::browse::Browse),
     Check(job::check::CheckJob),
     Grants(job::grants::PrintGrants),
     Plan(job::plan::Plan),
@@ -444,6 +445,7 @@ commands! {
     Alerts(inspect::alerts::Alerts),
     Wait(inspect::wait::WaitForGtids),
     History(inspect::history::History),
+    Logs(inspect::logs::Logs),
     Verify(inspect::verify::Verify),
     Conflicts(inspect::conflicts::Conflicts),
     Members(inspect::members::Members),
@@ -453,6 +455,8 @@ commands! {
     // `syntax` defines how the remaining commands are typed.
     #[command(skip)] Overview(inspect::overview::Overview),
     #[command(skip)] Status(inspect::status::Status),
+    #[command(skip)] Tables(inspect::tables::Tables),
+    #[command(skip)] Databases(cluster::databases::Databases),
     #[command(skip)] Drain(cluster::drain::DrainPeer),
     #[command(skip)] Undrain(cluster::drain::UndrainPeer),
     #[command(skip)] Leave(cluster::drain::LeaveCluster),

@@ -9,6 +9,7 @@ use crate::commands::Command;
 use crate::commands::access::audit::Audit;
 use crate::commands::access::revoke::RevokePeer;
 use crate::commands::arguments::job_name;
+use crate::commands::cluster::databases::Databases;
 use crate::commands::cluster::drain::{DrainPeer, LeaveCluster, UndrainPeer};
 use crate::commands::cluster::elect::Elect;
 use crate::commands::cluster::forget::ForgetPeer;
@@ -16,6 +17,7 @@ use crate::commands::cluster::log::LogLevel;
 use crate::commands::cluster::snapshot::SnapshotCommand;
 use crate::commands::inspect::overview::Overview;
 use crate::commands::inspect::status::Status;
+use crate::commands::inspect::tables::Tables;
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum CommandSyntax {
@@ -43,6 +45,15 @@ pub struct StatusArgs {
     /// Without JOB, show the peak lag of each job during the last hour
     #[arg(long, conflicts_with_all = ["job", "watch", "series"])]
     lags: bool,
+    /// List the tables of JOB: first those that differ, then those being copied, then the busiest
+    #[arg(long, requires = "job", conflicts_with_all = ["watch", "series"])]
+    tables: bool,
+    /// With --tables, list only the tables whose names contain TEXT
+    #[arg(long, requires = "tables", value_name = "TEXT")]
+    filter: Option<String>,
+    /// With --tables, list all tables by name, instead of the first 100
+    #[arg(long, requires = "tables")]
+    all: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]
@@ -59,6 +70,7 @@ pub enum NodeCommand {
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum ClusterCommand {
     Audit(Audit),
+    Databases(Databases),
     Snapshot(SnapshotCommand),
     Elect(Elect),
 }
@@ -67,6 +79,18 @@ impl From<CommandSyntax> for Command {
     fn from(syntax: CommandSyntax) -> Self {
         match syntax {
             CommandSyntax::Plain(command) => command,
+            CommandSyntax::Status(StatusArgs {
+                job: Some(job),
+                tables: true,
+                filter,
+                all,
+                ..
+            }) => Self::Tables(Tables {
+                job,
+                filter,
+                all,
+                busiest: false,
+            }),
             CommandSyntax::Status(StatusArgs { job, series, lags, .. }) => match job {
                 Some(job) if !series => Self::Status(Status { job }),
                 job => Self::Overview(Overview { lags, series: job }),
@@ -85,6 +109,7 @@ impl From<ClusterCommand> for Command {
     fn from(command: ClusterCommand) -> Self {
         match command {
             ClusterCommand::Audit(audit) => Self::Audit(audit),
+            ClusterCommand::Databases(databases) => Self::Databases(databases),
             ClusterCommand::Snapshot(snapshot) => Self::Snapshot(snapshot),
             ClusterCommand::Elect(elect) => Self::Elect(elect),
         }

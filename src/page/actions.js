@@ -1,10 +1,13 @@
 // What the page can change, and who is offered it. The peer checks the role again with each request.
 //
 // An action has a `key` for its texts, the `name` of its job, peer or group, and `steps`: requests, each with the command that does the same.
+// An action with a `check` sends that request first, and can be confirmed only if it finds no fault.
+
+import { shellLine } from './format.js';
 
 export const mayOperate = ({ caller }) => caller.role !== 'viewer';
 export const maySwitchGroup = (page) => mayOperate(page) && !page.caller.jobs;
-export const mayDrain = ({ caller }) => caller.role === 'admin' && !caller.jobs;
+export const mayAdministerCluster = ({ caller }) => caller.role === 'admin' && !caller.jobs;
 
 const step = (verb, name, collection = 'jobs') => ({
   path: `${collection}/${encodeURIComponent(name)}/${verb}`,
@@ -40,6 +43,57 @@ export function jobActions(job) {
     default:
       return [{ key: 'pause', name, steps: [step('pause', name)] }, single('restart')];
   }
+}
+
+/** No `tables` stand for all. */
+export function resyncAction({ name }, tables, wins) {
+  const options = [...tables.flatMap((table) => ['--table', table]), ...(wins ? ['--wins', wins] : [])];
+  const request = {
+    command: shellLine(['peer', 'resync', name, ...options, '--yes']),
+    body: () => JSON.stringify({ tables: tables.length ? tables : undefined, wins }),
+  };
+  return { key: 'resync', name, isFinal: true, steps: [{ ...step('resync', name), ...request }] };
+}
+
+/** Returns undefined if an option is unknown, so that a button never does something else than its command. */
+function parseResync(job, options) {
+  const values = { '--table': [], '--wins': [] };
+  const words = [...options];
+  while (words.length) {
+    const option = words.shift();
+    if (Object.hasOwn(values, option)) values[option].push(words.shift());
+    else if (option !== '--yes') return undefined;
+  }
+  return resyncAction(job, values['--table'], values['--wins'][0]);
+}
+
+/**
+ * The action that the job's status recommends, if it consists of commands that the page can run. `jobActions` has those that only resume
+ * or restart the job.
+ */
+export function recommendedAction(job) {
+  const { action, fix } = job.detail?.problem ?? {};
+  const [first, ...others] = [...(action?.steps ?? []), ...(action?.continuation ?? [])];
+  const onlyLifts = others.every(({ kind, verb, options }) => kind === 'job' && ['resume', 'restart'].includes(verb) && !options.length);
+  if (first?.kind !== 'job' || !onlyLifts || job.is_retired) return undefined;
+  const lead = first.verb === 'resync' ? parseResync(job, first.options) : first.verb === 'verify' && !first.options.length && verifyAction(job);
+  // Only the first step can name the holds that the dialog was opened for, because it changes them.
+  const steps = lead && [...lead.steps, ...others.map(({ verb }) => step(verb, job.name))];
+  return lead ? { ...lead, steps, isPrimary: true, notes: lead.isFinal ? [fix] : [] } : undefined;
+}
+
+/** The ways to make the target the primary: a switch while the job streams, and a promotion when it has lost its source. */
+export function cutoverActions(job, { caller }) {
+  const { name, situation, detail } = job;
+  if (caller.role !== 'admin' || !detail || detail.sink.endpoint?.includes('Kafka')) return [];
+  const check = (verb) => ({ path: step(verb, name).path, body: JSON.stringify({ check: true }) });
+  const isPromotionAdvised = detail.problem?.action?.steps?.some(({ verb }) => verb === 'promote');
+  const mayLackSource = ['stuck', 'unplaced', 'failed'].includes(situation) && detail.position.applied;
+  const mayBeSwitched = ['streaming', 'late'].includes(situation) && [undefined, 'refused', 'aborted'].includes(detail.switch);
+  // A promotion needs the target administrator's login, which no peer has. Its step has no path, so the page only shows the command.
+  const promote = { key: 'promote', name, isUnaudited: true, check: check('promotion'), steps: [{ command: `peer promote ${name}` }] };
+  const cutOver = { key: 'switch', name, isFinal: true, check: check('switch'), steps: [{ ...step('switch', name), body: () => '{}' }] };
+  return [mayBeSwitched && !job.is_retired && cutOver, (isPromotionAdvised || (mayLackSource && !job.is_retired)) && promote].filter(Boolean);
 }
 
 /** The ways past a conflict. Each gives up a row of one side. A row of the copy has no transaction to decide. */

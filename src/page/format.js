@@ -11,7 +11,7 @@ const TIME_UNITS = [
 ];
 const BYTE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
-const orDash = (format) => (value) => (value === null || value === undefined ? '–' : format(value));
+const orDash = (format) => (value, option) => (value === null || value === undefined ? '–' : format(value, option));
 
 /** `350 ms`, `1.9 s`, `4 min 12 s`, `34 min`. */
 export const duration = orDash((ms) => {
@@ -35,12 +35,16 @@ export const bytes = orDash((number) => {
 /** A column's value. Texts have quotes, so that trailing spaces show and "NULL" is not NULL. */
 export const valueText = (value) => (value === null ? 'NULL' : (JSON.stringify(value) ?? '–'));
 
-/** `07:26` today, `11 Mar, 22:51` on another day. */
-export const clock = orDash((time) => {
+/** `07:26` today, `11 Mar, 22:51` on another day. A `precision` of `second` adds the seconds. */
+export const clock = orDash((time, precision = 'minute') => {
   const date = new Date(time);
   const day = date.toDateString() === new Date().toDateString() ? {} : { day: 'numeric', month: 'short' };
-  return date.toLocaleString(settings.locale, { ...day, hour: '2-digit', minute: '2-digit' });
+  return date.toLocaleString(settings.locale, { ...day, hour: '2-digit', minute: '2-digit', [precision]: '2-digit' });
 });
 
 /** `07:26:30`. */
 export const timeOfDay = (time) => new Date(time).toLocaleTimeString(settings.locale);
+
+/** Quotes the words for a POSIX shell, because the names of tables are chosen by the source's users. */
+export const shellLine = (words) =>
+  words.map((word) => (/^[\w.:/=@%+,-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(' ');

@@ -13,6 +13,7 @@ import { errorView } from './views/error.js';
 import { frame } from './views/frame.js';
 import { jobView } from './views/job.js';
 import { jobsView } from './views/jobs.js';
+import { newJobView } from './views/new-job.js';
 import { overviewView } from './views/overview.js';
 import { peersView } from './views/peers.js';
 import { signInView } from './views/sign-in.js';
@@ -29,6 +30,7 @@ const ROUTES = [
   [/^#\/peers$/, peersView],
   [/^#\/databases$/, databasesView],
   [/^#\/changes$/, changesView],
+  [/^#\/new$/, newJobView],
   [/^#\/submit$/, submitView],
   [/^#\/errors\/(PEER\d+)$/, errorView],
   [/^/, overviewView],
@@ -57,8 +59,8 @@ function route() {
 
 function title({ data, error }) {
   if (!data) return 'peer';
-  const troubles = error ? '?' : data.jobs.filter(needsOperator).length || data.alerts.length;
-  return `${troubles ? `(${troubles}) ` : ''}${route().name ?? data.cluster} · peer`;
+  const problems = error ? '?' : data.jobs.filter(needsOperator).length || data.alerts.length;
+  return `${problems ? `(${problems}) ` : ''}${route().name ?? data.cluster} · peer`;
 }
 
 function content({ data, error, receivedAt, isPending }) {
@@ -87,7 +89,7 @@ addEventListener('hashchange', () => {
   document.querySelector('main')?.focus({ preventScroll: true });
 });
 addEventListener('keydown', (event) => {
-  if (event.key !== '/' || event.ctrlKey || event.metaKey || event.target.closest('input, textarea, dialog')) return;
+  if (event.key !== '/' || event.ctrlKey || event.metaKey || event.target.closest('input, select, textarea, dialog')) return;
   event.preventDefault();
   history.pushState(null, '', '#/jobs');
   draw();

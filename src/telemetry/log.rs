@@ -10,8 +10,9 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{LevelFilter, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
+use crate::telemetry::job_log::{JobLogLayer, is_own};
 use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::log_output::LogOutput;
 
@@ -46,15 +47,21 @@ pub(crate) enum LogError {
 pub(crate) fn init(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
     let (levels, filter) = reload::Layer::new(parse(filter.filter(|text| !text.is_empty()).unwrap_or(FILTER_DEFAULT))?);
     let output = LogOutput::start(std::io::stderr(), format)?;
-    let filtered = Registry::default().with(levels).with(filter_fn(is_allowed));
+    let filtered = Registry::default().with(levels).with(filter_fn(is_allowed)).with(JobLogLayer);
     let lines = fmt::layer()
         .with_writer(output.clone())
         // Otherwise the library would report its internal errors on stderr, and panic if stderr is closed.
         .log_internal_errors(false)
         .with_target(false);
+    // Spans only assign events to jobs, and are not printed.
+    let events_only = filter_fn(|metadata| metadata.is_event());
     let done = match format {
-        LogFormat::Text => filtered.with(lines.with_ansi(std::io::stderr().is_terminal())).try_init(),
-        LogFormat::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
+        LogFormat::Text => filtered
+            .with(lines.with_ansi(std::io::stderr().is_terminal()).with_filter(events_only))
+            .try_init(),
+        LogFormat::Json => filtered
+            .with(lines.json().flatten_event(true).with_filter(events_only))
+            .try_init(),
     };
     done.map_err(|_| LogError::Twice)?;
     LOG.get_or_init(|| Log { output, filter });
@@ -92,8 +99,7 @@ pub(crate) fn flush() {
 /// Suppresses the `debug` and `trace` events of dependencies regardless of the filter, because they contain packets and gossiped
 /// values.
 fn is_allowed(event: &Metadata<'_>) -> bool {
-    let is_own = event.target().starts_with("peer::") || event.target().starts_with("peer_");
-    is_own || *event.level() <= Level::INFO
+    is_own(event) || *event.level() <= Level::INFO
 }
 
 fn parse(text: &str) -> Result<EnvFilter, LogError> {

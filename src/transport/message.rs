@@ -12,6 +12,8 @@ use bytes::Bytes;
 use peer_cluster::access::{AuditRecord, AuditSeen, RevocationList, TokenTable};
 use peer_cluster::alert::PeerHealth;
 use peer_cluster::election::{PaxosAcceptor, Proposal};
+use peer_cluster::health::table_list::{TableList, TableQuery};
+use peer_cluster::job_log::LogExcerpt;
 use peer_cluster::job_table::TaskReport;
 use peer_replication::apply::TargetInspection;
 use peer_replication::check::{CheckReport, CheckRequest, TablesPlan};
@@ -20,6 +22,7 @@ use peer_replication::diagnostic::{Diagnostic, Disposition};
 use peer_replication::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
 use peer_replication::job::{ErrorReport, JobSpec, PreparedWait};
 use peer_replication::scope::JobScope;
+use peer_replication::secret::LoginSecret;
 use peer_replication::stream::{Progress, Resumption};
 use peer_replication::verify::{RowsRequest, RowsResponse, VerifyReport, VerifyRequest};
 use peer_replication::wire::{DATA, Frame, Json, WireError, body_bytes_max, codec};
@@ -259,6 +262,19 @@ pub enum Request {
         /// The sender's `advertise.peer`; empty if it is not set.
         address: String,
     },
+    /// Lists the tables of a job whose sink runs, or last ran, on the receiving peer.
+    ListTables {
+        job: JobName,
+        query: Json<TableQuery>,
+    },
+    /// Returns the receiving peer's newest `count` log lines of a job that were logged after `after_us`.
+    ReadLog {
+        job: JobName,
+        after_us: u64,
+        count: u32,
+    },
+    /// Lists the receiving peer's secrets for logins, without their passwords.
+    ListSecrets,
 }
 
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -310,6 +326,10 @@ pub enum Response {
         /// The responding peer's `advertise.peer`; empty if it is not set.
         address: String,
     },
+    /// `None` if the responding peer knows no tables of the job.
+    TablesListed(Json<Option<TableList>>),
+    LogRead(Json<LogExcerpt>),
+    SecretsListed(Json<Vec<LoginSecret>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

@@ -38,6 +38,10 @@ const ORDER: &str = r#"{"tables":[],"one_of":1,"rows_per_s":0,"repair":"no"}"#;
 const PROPOSAL: &str = r#"{"ballot":[1,2],"value":null}"#;
 const ACCEPTOR: &str = r#"{"promised":[1,2],"accepted":[0,0],"value":{"voters":[],"queue":{"candidates":[],"last_token":0}}}"#;
 const HEALTH: &str = r#"{"wall_ms":1,"certificate_end_ms":null,"binlog_left_ms":{},"login_end_ms":{},"is_table_stale":false,"has_receivers":false,"receivers":{}}"#;
+const TABLE_QUERY: &str = r#"{"filter":"f","range":{"after":"s.t"}}"#;
+const TABLE_LIST: &str = r#"{"since_ms":1,"total":1,"tables":[{"source":"s.t","target":"s.u","state":"paused","contract":"mirror","inserts":1,"updates":2,"deletes":3,"last_change_ms":4,"last_verdict":{"verdict":"equal","at":"t"},"is_incomplete":false}]}"#;
+const LOG: &str = r#"{"lines":[{"at_us":1,"level":"warn","text":"t"}],"has_gap":false}"#;
+const SECRETS: &str = r#"[{"name":"n","endpoints":["h:1"],"uses":["read"]}]"#;
 const SERVER_ANSWER: &str = r#"{"server_uuid":"u","address":["h",1],"is_writable":true,"is_offline":false,"executed":"","log_end":"","is_committed":null,"survey":{"schemas":[],"objects":[],"active":[],"tables":[],"privileged":[],"connected":[],"unfenced":[],"is_group_member":false,"ignores_persisted":false,"sees_all":false,"may_hold":false,"may_define":false,"account":"","unrestricted_users":[],"is_replica":false,"forgets_settings":false,"has_safe_offline_mode":false,"limited_flavor":null},"objects":"","installed":{"inventory":[],"created":[],"outdated":[],"dropped":[],"obsolete":[],"other_passwords":[],"needs_trusted_creators":false,"needs_consent":false,"lacks_privileges":false},"sealed":"","standby":null,"counters":[],"has_writers":false,"programs_digest":""}"#;
 
 fn json<T: serde::de::DeserializeOwned>(text: &str) -> Json<T> {
@@ -127,6 +131,12 @@ golden! {
     examine_has_golden_bytes: Request::ExamineSource(Json::new(spec())) => with_json("010103", &spec_json(), "");
     drain_has_golden_bytes: Request::Drain { is_draining: true } => "01010401";
     leave_has_golden_bytes: Request::Leave { is_restart: true } => "01010501";
+    list_tables_has_golden_bytes: Request::ListTables { job: JobName("j".into()), query: json(TABLE_QUERY) } => with_json("010111016a", TABLE_QUERY, "");
+    read_log_has_golden_bytes: Request::ReadLog { job: JobName("j".into()), after_us: 7, count: 9 } => "010112016a0709";
+    list_secrets_has_golden_bytes: Request::ListSecrets => "010113";
+    tables_listed_has_golden_bytes: Response::TablesListed(json(TABLE_LIST)) => with_json("010112", TABLE_LIST, "");
+    log_read_has_golden_bytes: Response::LogRead(json(LOG)) => with_json("010113", LOG, "");
+    secrets_listed_has_golden_bytes: Response::SecretsListed(json(SECRETS)) => with_json("010114", SECRETS, "");
     pong_has_golden_bytes: Response::Pong => "010100";
     status_has_golden_bytes: Response::Status(Json::new(TaskReport::default())) => with_json("010101", r#"{"sink":null,"source":null,"binlog":null,"errors":[],"restarts":0,"retries":[]}"#, "");
     version_has_golden_bytes: Response::Version { version: "0.1".into() } => "01010203302e31";

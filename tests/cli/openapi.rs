@@ -21,6 +21,10 @@ const REQUESTS: &str = r#"
     200 GET /v1/jobs/{job}
     200 GET /v1/jobs/{job}/text
     200 GET /v1/jobs/{job}/series
+    200 GET /v1/jobs/{job}/tables
+    200 GET /v1/jobs/{job}/logs
+    200 GET /v1/databases?secrets=true
+    200 POST /v1/browse FILE
     200 GET /v1/jobs/{job}/grants
     200 GET /v1/jobs/{job}/conflicts
     200 POST /v1/jobs/{job}/verification

@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable;
 
-use super::standby::{NEW, OLD, PROMOTE, Standby};
 use crate::support::servers;
+use crate::support::standby::{NEW, OLD, PROMOTE, Standby};
 
 /// Returns each user's lock, whether it may delete, and its password hash.
 fn accounts(standby: &Standby, site: usize, users: &str) -> Vec<String> {

@@ -9,5 +9,4 @@ mod offline_mode;
 mod process_list;
 mod promotion;
 mod rejoin;
-mod standby;
 mod switch;

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 
-use super::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::random::Random;
 use crate::support::servers::{self, Server};
+use crate::support::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::wait::{has_applied, until};
 
 /// Every view and routine with its definition and context.

@@ -1,6 +1,6 @@
 //! No command turns on `offline_mode` on MySQL 5.7, where that can hang the server (MySQL bug 28761869).
 
-use super::standby::{NEW, OLD, Standby};
+use crate::support::standby::{NEW, OLD, Standby};
 
 /// The source has a procedure of root, through which any account can write despite `read_only`.
 fn standby_of_mysql_5_7(word: &str) -> Standby {

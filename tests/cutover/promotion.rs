@@ -10,8 +10,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use super::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::random::Random;
+use crate::support::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
 use crate::support::wait::until;
 use crate::support::{accounts, servers};
 

@@ -3,8 +3,8 @@
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::standby::{NEW, OLD, PROMOTE, Standby};
 use crate::support::servers;
+use crate::support::standby::{NEW, OLD, PROMOTE, Standby};
 
 const REJOIN: [&str; 2] = ["rejoin", "shop"];
 const READ_ONLY: &str = "SELECT @@read_only";

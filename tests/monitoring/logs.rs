@@ -3,12 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
+use itertools::Itertools;
 use peer_flow::error::FlowError;
 use peer_mysql::error::{Error, MismatchedRow};
 use peer_replication::apply::ConflictKind;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::job::ErrorReport;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
 use crate::support::accounts::PASSWORD;
 use crate::support::cluster::TestCluster;
@@ -21,6 +23,7 @@ fn assert_viewer_sees_no_value(cluster: &TestCluster, token: &str) {
     for words in [
         &["status", job][..],
         &["history", job],
+        &["logs", job],
         &["status"],
         &["jobs"],
         &["alerts"],
@@ -74,8 +77,13 @@ fn log_of_failures(format: &str) -> String {
         1,
         "the second start is below the level: {log}"
     );
-    for hidden in [VALUE, PASSWORD.split('"').next().unwrap(), "TRACE"] {
+    let job_log = cluster.job_command("logs").to_string();
+    assert_eq!(job_log.matches("sink task failed").count(), 2, "{job_log}");
+    assert!(log.contains(" audit ") || log.contains("\"audit\""), "{log}");
+    assert!(!job_log.contains("audit"), "{job_log}");
+    for hidden in [VALUE, PASSWORD.split('"').next().unwrap(), "TRACE", "task{"] {
         assert!(!log.contains(hidden), "{hidden}: {log}");
+        assert!(!job_log.contains(hidden), "even for an admin, {hidden}: {job_log}");
     }
     let of_process = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", peer.pid())).unwrap();
     assert!(of_process("limits").replace(' ', "").contains("Maxcorefilesize00bytes"));
@@ -104,6 +112,34 @@ fn redacted_json_log_is_valid_json() {
             "{line}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn logs_follow_a_job_from_peer_to_peer() {
+    let mut cluster = TestCluster::builder("logfollow").tables(&["t"]).two_sites(1, 2).start();
+    let [source, first_sink] = ["source", "sink"].map(|task| cluster.await_task_peer(task));
+    let output = NamedTempFile::new().unwrap();
+    let mut command = cluster.peers.peer(&source).command(&["logs", "logfollow", "--follow"]);
+    let mut follower = command.stdout(output.reopen().unwrap()).spawn().unwrap();
+    let await_lines = |words: &str, count: usize| {
+        until(&format!("{words} is logged"), Duration::from_secs(60), || {
+            Some(fs::read_to_string(output.path()).unwrap()).filter(|text| text.matches(words).count() >= count)
+        })
+    };
+    // This line does not name its job in the peer's own log.
+    cluster.on_source(&["ALTER TABLE {}.t ADD w INT"]);
+    await_lines(&format!("INFO  {first_sink} schema changed gtid="), 1);
+    cluster.peers.peer_mut(&first_sink).kill();
+    await_lines("sink task started", 2);
+    let text = await_lines(&format!("{source} source task started"), 2);
+    assert!(text.lines().all_unique(), "{text}");
+    assert_eq!(
+        cluster.peers.peer(&source).json(&["logs", "logfollow", "-n", "1"]).unwrap()["unreachable"],
+        json!([first_sink])
+    );
+    follower.kill().unwrap();
+    follower.wait().unwrap();
 }
 
 fn server(code: u16, message: String) -> Error {

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
+use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES, TABLE_CHANGES};
 use regex::Regex;
 use serde_json::Value;
 use support::cluster::TestCluster;
@@ -197,7 +197,7 @@ fn rules_and_dashboard_use_only_existing_metrics() {
     let named = |text: &'static str| pattern.find_iter(text).map(|name| name.as_str()).collect::<BTreeSet<_>>();
     let counters = COUNTERS.iter().map(|series| series.name);
     let mut catalogue: BTreeSet<&str> = counters.chain(GAUGES.iter().map(|series| series.name)).collect();
-    catalogue.extend(SCRAPE_GAUGES.iter().map(|series| series.name));
+    catalogue.extend(SCRAPE_GAUGES.iter().chain([&TABLE_CHANGES]).map(|series| series.name));
     assert_eq!(named(include_str!("../../crates/flow/src/metrics.rs")), catalogue);
     for text in [
         include_str!("../../docs/monitoring/rules.yml"),

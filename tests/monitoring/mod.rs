@@ -4,4 +4,5 @@ mod alerts;
 mod logs;
 mod metrics;
 mod status;
+mod tables;
 mod throughput;

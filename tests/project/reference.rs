@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Command, CommandFactory, Parser};
 use peer::cli::args::{Cli, CliCommand, definition};
 use peer::config::job::parse_job;
-use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
+use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES, TABLE_CHANGES};
 use peer_replication::job::json_schema;
 use peer_replication::job::update_plan::{settable_keys, usual_impact};
 use peer_replication::serialization::Quantity;
@@ -124,6 +124,7 @@ fn metrics_page_is_up_to_date() {
     let mut rows = BTreeSet::new();
     rows.extend(COUNTERS.iter().map(|s| row(s.name, "counter", &[s.label], s.help)));
     rows.extend(GAUGES.iter().map(|s| row(s.name, "gauge", &[s.label], s.help)));
+    rows.insert(row(TABLE_CHANGES.name, "counter", TABLE_CHANGES.labels, TABLE_CHANGES.help));
     rows.extend(SCRAPE_GAUGES.iter().map(|s| row(s.name, "gauge", s.labels, s.help)));
     let page = format!("{METRICS_HEAD}{}", String::from_iter(rows));
     assert_up_to_date("docs/reference/metrics.md", &page);

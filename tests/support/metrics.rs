@@ -6,7 +6,11 @@ use super::peers::TestPeer;
 
 /// Every series of the exposition: name and labels to value.
 pub fn scrape(peer: &TestPeer) -> BTreeMap<String, f64> {
-    let url = format!("http://{}/metrics", peer.run_field("http"));
+    scrape_path(peer, "metrics")
+}
+
+pub fn scrape_path(peer: &TestPeer, path: &str) -> BTreeMap<String, f64> {
+    let url = format!("http://{}/{path}", peer.run_field("http"));
     let mut response = ureq::get(&url).call().expect("an answer");
     let text = response.body_mut().read_to_string().expect("text");
     let series = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());

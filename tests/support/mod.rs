@@ -34,6 +34,7 @@ pub mod schema;
 pub mod servers;
 pub mod sink;
 pub mod sites;
+pub mod standby;
 pub mod target;
 pub mod traffic;
 pub mod wait;

@@ -95,6 +95,7 @@ impl SinkHarness {
             windows: WindowBudget::new(0),
             memory_bytes: 16 << 20,
             verify_feed: Default::default(),
+            table_stats: Default::default(),
         };
         let stop = CancellationToken::new();
         let flow = tokio::spawn(sink_task::run::<S>(args.clone(), target_of(&args.spec), stop.clone()));

@@ -18,6 +18,7 @@
 //!
 //! - [`health`] judges each job, and [`alert`] turns that into incidents and notifications.
 //! - [`access`] has roles, tokens and the audit log. [`record_admission`] validates records from other peers.
+//! - [`job_log`] keeps the recent log lines of each job.
 //! - [`cutover`] is the state machine of `peer switch`.
 //! - [`snapshot`] and [`mirror`] copy the cluster's own state.
 //! - [`election`] elects leaders for users' programs. Jobs do not use it.
@@ -32,6 +33,7 @@ pub mod election;
 #[doc(hidden)]
 pub mod fixtures;
 pub mod health;
+pub mod job_log;
 pub mod job_table;
 pub mod membership;
 pub mod mirror;

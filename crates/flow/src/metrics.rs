@@ -65,6 +65,28 @@ impl ScrapeSamples {
     }
 }
 
+/// The only series with a table as a label. It is served apart from the others, at `/metrics/tables`.
+pub const TABLE_CHANGES: ScrapeSeries = ScrapeSeries {
+    name: "peer_applier_table_changes_total",
+    labels: &["replication", "table", "operation"],
+    help: "Row changes of one source table that were applied, by operation (insert, update, delete). Excludes copied rows. Served \
+           only at /metrics/tables, for the 100 busiest tables of each job and at most 2,000 tables per peer.",
+};
+
+/// Renders [`TABLE_CHANGES`] from its label values and counts.
+pub fn render_table_changes(samples: impl IntoIterator<Item = ([String; 3], u64)>) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        describe_counter!(TABLE_CHANGES.name, TABLE_CHANGES.help);
+        for (values, count) in samples {
+            let pairs = TABLE_CHANGES.labels.iter().zip(values);
+            let labels: Vec<_> = pairs.map(|(name, value)| Label::new(*name, value)).collect();
+            counter!(TABLE_CHANGES.name, labels).absolute(count);
+        }
+    });
+    recorder.handle().render()
+}
+
 impl CounterSeries {
     pub fn with_label(&self, value: &str) -> Counter {
         counter!(self.name, self.label => value.to_owned())

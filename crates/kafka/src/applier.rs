@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
 use peer_flow::timer::ticker;
+use peer_replication::apply::ChangeTally;
 use peer_replication::contract::{Reaction, TableEvent};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::LargeTransaction;
 use peer_replication::job::backlog::UpdateGap;
 use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
-use peer_replication::job::{KindGroup, LargeTransaction};
 use peer_replication::stream::{
     BinlogPosition, Chunk, CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Fingerprint, Item, Progress, ScopeChange,
     TransactionId, TransactionSet, TxnPart,
@@ -76,6 +77,7 @@ struct OpenGroup {
     /// Number of the group's transactions that the meter still counts as pending.
     transactions: usize,
     rows: u64,
+    tally: ChangeTally,
     bytes: u64,
     /// How long the open Kafka transaction has held `UnfinishedWork` work. A long gap between ticks counts only partly, so that a
     /// process freeze is not mistaken for a slow transaction.
@@ -104,9 +106,7 @@ impl<'a> KafkaApplier<'a> {
         report: &'a SinkReporter,
     ) -> Result<Self, KafkaError> {
         report.meter().scope(owner.progress().scope.as_deref());
-        report
-            .meter()
-            .set_table_kinds(KindGroup::all(&owner.progress().tables, |_| TableKind::Topic));
+        report.meter().set_tables(&owner.progress().tables, |_| TableKind::Topic);
         let written = owner.partitions();
         let (publisher, deferred_error) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
             Ok(publisher) => (publisher, None),
@@ -266,6 +266,7 @@ impl<'a> KafkaApplier<'a> {
                 .map_err(in_transaction)?;
             if counts.is_next_new(change.table()) {
                 self.group.rows += 1;
+                self.group.tally.count(change, part.commit_us);
                 self.send().await?;
             } else {
                 self.publisher.discard();
@@ -528,7 +529,7 @@ impl<'a> KafkaApplier<'a> {
         let progress = self.owner.progress();
         meter.started(progress.executed.gtids(), &progress.copy);
         meter.scope(progress.scope.as_deref());
-        meter.set_table_kinds(KindGroup::all(&progress.tables, |_| TableKind::Topic));
+        meter.set_tables(&progress.tables, |_| TableKind::Topic);
         self.report_commit();
         Ok(())
     }
@@ -621,6 +622,7 @@ impl<'a> KafkaApplier<'a> {
         let group = std::mem::take(&mut self.group);
         let progress = self.owner.progress();
         self.committed_at = Instant::now();
+        self.report.meter().count_changes(&group.tally, &progress.tables);
         self.report.meter().committed(Committed {
             seq: progress.seq,
             added: &group.gtids,

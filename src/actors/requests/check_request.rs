@@ -12,6 +12,7 @@ use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;
 use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{JobSpec, Task};
+use peer_replication::secret::SecretUse;
 use peer_replication::wire::Json;
 use tokio::time::timeout;
 
@@ -53,6 +54,19 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
             missing_secrets: undefined_secrets(connector.secrets(), &database, spec.secret_names(task)),
             ..CheckReport::default()
         }),
+        CheckPart::Browse(Task::Source) => preflight::source_catalog(connector, spec).await.map(|catalog| CheckReport {
+            catalog: Some(catalog),
+            ..CheckReport::default()
+        }),
+        CheckPart::Browse(Task::Sink) => {
+            match credentials::permit_use(&connector.database(spec.sink.endpoint()), SecretUse::Write) {
+                Ok(_) => Ok(CheckReport {
+                    target_lost: targets::try_login(connector, ServerLogin::from_sink(&spec.sink)).await,
+                    ..CheckReport::default()
+                }),
+                Err(error) => Err(error),
+            }
+        }
         CheckPart::Certificate(task) => {
             let DatabaseSpec { host, port, .. } = spec.database(task);
             login::server_certificate(host, *port).await.map(|certificate| CheckReport {
@@ -63,10 +77,10 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
     };
     // Failed checks are findings in the report. An error here means that the connection was lost during the inspection.
     let mut report = inspected.unwrap_or_else(|error| {
-        let lost = |part| (question.part == part).then(|| preflight::connect_failure(&error));
+        let lost = |parts: &[CheckPart]| parts.contains(&question.part).then(|| preflight::connect_failure(&error));
         CheckReport {
-            source_lost: lost(CheckPart::Source),
-            target_lost: lost(CheckPart::Target).or_else(|| lost(CheckPart::Writers)),
+            source_lost: lost(&[CheckPart::Source, CheckPart::Browse(Task::Source)]),
+            target_lost: lost(&[CheckPart::Target, CheckPart::Writers, CheckPart::Browse(Task::Sink)]),
             ..CheckReport::default()
         }
     });

@@ -19,7 +19,7 @@ pub(crate) async fn missing_secrets(peer: &PeerHandle, spec: &JobSpec) -> Diagno
     Diagnostics(faults.await.concat())
 }
 
-async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<Diagnostic> {
+pub(crate) async fn missing_for_task(peer: &PeerHandle, spec: &JobSpec, task: Task) -> Vec<Diagnostic> {
     let roster = peer.me().roster().borrow().clone();
     // A peer that is down counts too: its secret is not a typo, and the job can wait for it.
     let is_published = |name: &str| {

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use peer_cluster::check::PrecedingJobs;
 use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
-use peer_flow::sink::VerifyFeed;
+use peer_flow::sink::{TableStats, VerifyFeed};
 use peer_replication::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
 use peer_replication::job::skip::Skips;
 use peer_replication::job::{JobSpec, ResolveRequest, SinkStatus, backlog};
@@ -102,6 +102,7 @@ pub struct SinkArgs {
     pub spill: SpillFolder,
     /// Reports changed rows to continuous verification.
     pub verify_feed: VerifyFeed,
+    pub table_stats: TableStats,
     /// The job's current spec. It differs from `spec` only in settings that apply without a restart (`peer_replication::job::update_plan`).
     pub live: watch::Receiver<Arc<JobSpec>>,
 }

@@ -42,7 +42,11 @@ const CHOICE_DELAY: Duration = Duration::from_secs(1);
 /// releases the fence and returns `Ok`. `target` holds the sink settings of `args.spec`, in the type specific to this kind of
 /// sink.
 pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationToken) -> Result<(), FlowError> {
-    let meter = Arc::new(SinkMeter::new(args.lag_before, args.verify_feed.clone()));
+    let meter = Arc::new(SinkMeter::new(
+        args.lag_before,
+        args.verify_feed.clone(),
+        args.table_stats.clone(),
+    ));
     let ended = CancellationToken::new();
     let task = task_label(&args.request.job.name);
     let owning = async {

@@ -10,6 +10,7 @@ use peer_cluster::membership::member::name_of;
 use peer_cluster::ownership::PROTECTION;
 use peer_flow::error::FlowError;
 use peer_flow::metrics::TASK_RESTARTS;
+use peer_flow::sink::TableStats;
 use peer_mysql::sink::TargetServers;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::{ErrorReport, JobSpec, SinkPhase, SinkStatus, Task};
@@ -36,6 +37,7 @@ pub(crate) struct LocalSink {
     /// `None` once the task has ended. The other fields are kept, so that `peer status` can still show the errors.
     actor: Option<ActorRef<TaskActorMsg>>,
     status: watch::Receiver<SinkStatus>,
+    table_stats: TableStats,
     /// Sends spec changes to the running flow.
     live: watch::Sender<Arc<JobSpec>>,
     /// The current claim. `None` before the fence is acquired and after it is released.
@@ -87,6 +89,14 @@ impl LocalSink {
         let old = old.filter(|old| old.start.job == start.job);
         start.began = start.began.or_else(|| old.as_ref()?.start.began.clone());
         let (status_in, status) = watch::channel(SinkStatus::default());
+        // If the sink has run elsewhere in the meantime, the earlier counts have a gap, and the earlier verdicts may be outdated.
+        let earlier_stats = old
+            .as_ref()
+            .filter(|_| start.moved_from.is_none())
+            .map(|old| old.table_stats.clone());
+        let table_stats = me
+            .table_stats()
+            .begin(&start.job, earlier_stats, status.clone(), me.wall_ms());
         let (events_in, events) = mpsc::channel(SINK_EVENTS_MAX);
         let (live, live_out) = watch::channel(Arc::new(start.spec.clone()));
         let known = old
@@ -126,6 +136,7 @@ impl LocalSink {
             windows: me.windows().clone(),
             memory_bytes: me.window_bytes() * 2,
             verify_feed: me.verify_feeds().begin(&start.job),
+            table_stats: table_stats.clone(),
             live: live_out,
         };
         let task = TaskActor {
@@ -144,6 +155,7 @@ impl LocalSink {
             start,
             actor: Some(actor),
             status,
+            table_stats,
             live,
             claim: None,
             last,

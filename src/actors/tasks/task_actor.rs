@@ -7,9 +7,11 @@ use peer_flow::error::FlowError;
 use peer_replication::ids::JobId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::actors::tasks::flow_guard::FlowGuard;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
+use crate::telemetry::job_log;
 
 pub(crate) enum TaskActorMsg {
     /// From `tasks`: stop the flow. A sink first finishes the current commit and releases the fence.
@@ -43,7 +45,11 @@ impl Actor for TaskActor {
     ) -> Result<FlowGuard, ActorProcessingErr> {
         // The cast fails only if the actor has already stopped, in which case the result is not needed.
         let ended = move |result| drop(myself.cast(TaskActorMsg::Ended(result)));
-        Ok(FlowGuard::start(stop, flow, ended))
+        let job = match &self.id {
+            LocalTaskId::Source(subscription) => &subscription.job,
+            LocalTaskId::Sink(job) => &job.name,
+        };
+        Ok(FlowGuard::start(stop, flow.instrument(job_log::span(job)), ended))
     }
 
     async fn handle(

@@ -17,6 +17,9 @@ pub(super) fn current(peer: &PeerHandle, job: &JobId) -> OpenFindings {
 
 /// Returns false if the job table could not be written.
 pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport) -> bool {
+    if let Some(stats) = peer.me().table_stats().get(job) {
+        stats.record_verdicts(report, &peer.now_rfc3339());
+    }
     update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await
 }
 

@@ -1,5 +1,6 @@
 //! Commands that manage peers and the state of the cluster.
 
+pub mod databases;
 pub mod drain;
 pub(crate) mod elect;
 pub(crate) mod forget;

@@ -1,12 +1,12 @@
-//! `status --series` and `--lags`: history for the last hour. `--series` shows one job in detail, and `--lags` shows the lag of
-//! all jobs per minute.
+//! `status --series` and `--lags`: `--series` shows the last hour of one job, and its JSON also the last day. `--lags` shows the
+//! lag of all jobs per minute, for an hour.
 //!
 //! Both are served from the memory of the peer that receives the command (`actors::timelines`). The web page draws its charts
 //! from them.
 
 use std::collections::BTreeMap;
 
-use peer_cluster::health::timeline::{STEP, STEPS_PER_MINUTE, peaks};
+use peer_cluster::health::timeline::{DAY_STEP, STEP, STEPS_PER_MINUTE, peaks};
 use peer_replication::ids::JobName;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,16 @@ pub struct SeriesView {
     lag_ms: Vec<Option<u64>>,
     /// Rows written to the target.
     rows_per_s: Vec<Option<u64>>,
+    /// The peaks of the last 24 hours.
+    #[serde(default)]
+    day: DaySeries,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct DaySeries {
+    step_ms: u64,
+    lag_ms: Vec<Option<u64>>,
+    rows_per_s: Vec<Option<u64>>,
 }
 
 impl SeriesView {
@@ -38,8 +48,13 @@ impl SeriesView {
         Ok(Self {
             now_ms: peer.wall_ms(),
             step_ms: STEP.as_secs() * 1000,
-            lag_ms: timeline.lags_ms(),
-            rows_per_s: timeline.rows_per_s(),
+            lag_ms: timeline.hour().lags_ms(),
+            rows_per_s: timeline.hour().rows_per_s(),
+            day: DaySeries {
+                step_ms: DAY_STEP.as_secs() * 1000,
+                lag_ms: timeline.day().lags_ms(),
+                rows_per_s: timeline.day().rows_per_s(),
+            },
         })
     }
 }
@@ -69,7 +84,7 @@ impl LagsView {
         let lags = living.map(|record| {
             (
                 record.name.0.clone(),
-                peaks(&peer.timelines().get(record).lags_ms(), STEPS_PER_MINUTE),
+                peaks(&peer.timelines().get(record).hour().lags_ms(), STEPS_PER_MINUTE),
             )
         });
         Self { lag_ms: lags.collect() }

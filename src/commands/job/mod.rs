@@ -1,5 +1,6 @@
 //! Commands that create or change a job.
 
+pub mod browse;
 pub mod check;
 pub mod grants;
 pub(crate) mod group;

@@ -1,4 +1,4 @@
-// Charts of the last hour: a large one with the job's events and a cursor, and one in the size of a word.
+// Charts of the last hour or day: a large one with the job's events and a cursor, and one in the size of a word.
 //
 // Horizontal places are in percent, so a chart fits any width without being measured.
 
@@ -7,8 +7,9 @@ import { duration, timeOfDay } from '../format.js';
 import { say } from '../words.js';
 
 const MINUTE_MS = 60_000;
-/** A chart spans the first of these that holds all samples, so that a young job is more than a dot. */
-const SPANS_MS = [5, 10, 25, 60].map((minutes) => minutes * MINUTE_MS);
+/** A chart of the last hour spans the first of these that holds all samples, so that a young job is more than a dot. */
+const HOUR_SPANS_MS = [5, 10, 25, 60].map((minutes) => minutes * MINUTE_MS);
+const DAY_MS = 24 * 60 * MINUTE_MS;
 const HEIGHT = 100;
 
 /** The moment under the pointer, which all charts show; null if there is none. */
@@ -28,8 +29,8 @@ function axisTop(peak, units) {
 }
 
 /** `scale` has `format`, its `units`, and the least `top`, which lets a quiet job look quiet. */
-export function chart({ title, values, scale, series: { now_ms, step_ms }, events, tone, draw }) {
-  const span = SPANS_MS.find((ms) => ms >= values.length * step_ms);
+export function chart({ title, values, scale, series: { now_ms, step_ms }, period, events, tone, draw }) {
+  const span = period === 'day' ? DAY_MS : HOUR_SPANS_MS.find((ms) => ms >= values.length * step_ms);
   const top = axisTop(Math.max(scale.top, ...values), scale.units);
   const x = (time) => 100 - (100 * (now_ms - time)) / span;
   const y = (value) => HEIGHT * (1 - value / top);
@@ -44,7 +45,7 @@ export function chart({ title, values, scale, series: { now_ms, step_ms }, event
     move(now_ms - (span * (right - clientX)) / width);
   };
   const onKey = ({ key }) => move((cursor ?? now_ms) + ({ ArrowLeft: -1, ArrowRight: 1 }[key] ?? 0) * (span / 60));
-  const label = say('chart.label', { title, peak: scale.format(Math.max(...values)) });
+  const label = say(`chart.label.${period}`, { title, peak: scale.format(Math.max(...values)) });
   return html`<figure class="chart ${tone}">
     <figcaption><h2>${title}</h2><span>${cursor ? timeOfDay(cursor) : nothing} <b>${scale.format(shown)}</b></span></figcaption>
     <svg height=${HEIGHT} tabindex="0" role="img" aria-label=${label}
@@ -63,10 +64,11 @@ const gridLine = (y, label) => svg`<line x2="100%" y1=${y} y2=${y} /><text class
 const eventLine = (x, text) => svg`<g class="event"><title>${text}</title>
   <line x1="${x}%" x2="${x}%" y2=${HEIGHT} /><circle cx="${x}%" cy="-3" r="3.5" /></g>`;
 
-/** Round minutes within the span. */
+/** Round local times within the span. */
 function ticks(now, span) {
-  const step = Math.min(span / 5, 10 * MINUTE_MS);
-  return Array.from({ length: span / step }, (_, n) => (Math.floor(now / step) - n) * step);
+  const step = span === DAY_MS ? span / 6 : Math.min(span / 5, 10 * MINUTE_MS);
+  const offset = new Date(now).getTimezoneOffset() * MINUTE_MS;
+  return Array.from({ length: span / step }, (_, n) => (Math.floor((now - offset) / step) - n) * step + offset);
 }
 
 /** The peak lag of each minute. All jobs share one logarithmic scale from 0.1 s to an hour, so that they can be compared. */
@@ -74,7 +76,7 @@ export function sparkline(lags) {
   const x = (at) => 120 - 2 * (lags.length - 1 - at);
   const y = (ms) => 22 - 20 * Math.min(1, Math.log(Math.max(ms / 100, 1)) / Math.log(36_000));
   const peak = duration(lags.some((ms) => ms !== null) ? Math.max(...lags) : null);
-  return html`<svg class="spark" width="120" height="24" role="img" aria-label=${say('chart.label', { title: say('chart.lag'), peak })}>
+  return html`<svg class="spark" width="120" height="24" role="img" aria-label=${say('chart.label.hour', { title: say('chart.lag'), peak })}>
     <line x2="120" y1="22" y2="22" /><path d=${path(lags, x, y)} />
   </svg>`;
 }

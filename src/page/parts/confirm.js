@@ -3,6 +3,7 @@
 import { html, nothing, render } from '../vendor/lit-html.js';
 import { post } from '../api.js';
 import { say } from '../words.js';
+import { cutoverSteps } from './cutover.js';
 import { failure } from './faults.js';
 import { commandBlock, prose, toast } from './text.js';
 
@@ -20,6 +21,8 @@ class Confirmation {
   #typedName = '';
   #isSending = false;
   #error;
+  /** The answer to the action's `check`. */
+  #checked;
 
   constructor(action, onDone) {
     this.#action = action;
@@ -34,6 +37,13 @@ class Confirmation {
     this.#draw();
     document.body.append(this.#dialog);
     this.#dialog.showModal();
+    if (this.#action.check) this.#check();
+  }
+
+  async #check() {
+    const { path, body } = this.#action.check;
+    this.#checked = await post(path, body).catch(({ faults }) => ({ steps: [], faults: faults ?? [{ found: say('fault.unanswered') }] }));
+    this.#draw();
   }
 
   #send = async (event) => {
@@ -63,8 +73,9 @@ class Confirmation {
   };
 
   #draw() {
-    const { key, name, notes = [], isFinal, isUnaudited, needsReason } = this.#action;
-    const isReady = !this.#isSending && (!isFinal || this.#typedName === name);
+    const { key, name, notes = [], isFinal, isUnaudited, needsReason, check } = this.#action;
+    const isOffered = this.#steps.every((step) => step.path) && (!check || this.#checked?.faults.length === 0);
+    const isReady = isOffered && !this.#isSending && (!isFinal || this.#typedName === name);
     const reasonField = html`<label>${say('ask.reason')}
       <input name="reason" maxlength="200" autocomplete="off" ?required=${needsReason}></label>`;
     const nameField = html`<label>${say('ask.type', { name })}
@@ -72,14 +83,16 @@ class Confirmation {
     const form = html`<form @submit=${this.#send}>
       <h2 id="question">${say(`ask.${key}`, this.#action)}</h2>
       ${[say(`ask.${key}.effect`), ...notes].map((text) => html`<p>${prose(text)}</p>`)}
-      ${isUnaudited ? nothing : reasonField}
-      ${isFinal ? nameField : nothing}
-      <p class="quiet">${say('ask.same')}</p>
+      ${check ? html`<div aria-live="polite">${this.#checked ? cutoverSteps(this.#checked) : say('submit.checking')}</div>` : nothing}
+      ${this.#checked?.faults.length ? html`<p>${prose(say(`ask.${key}.blocked`, this.#action))}</p>` : nothing}
+      ${isOffered && !isUnaudited ? reasonField : nothing}
+      ${isOffered && isFinal ? nameField : nothing}
+      <p class="quiet">${say(`ask.${key}.command`) ?? say('ask.same')}</p>
       ${commandBlock(this.#steps.map((step) => step.command).join('\n'))}
       ${failure(this.#error, say('ask.unknown'))}
       <p class="buttons">
         <button type="button" ?disabled=${this.#isSending} @click=${() => this.#dialog.close()}>${say('ask.cancel')}</button>
-        <button class="primary ${isFinal ? 'danger' : ''}" ?disabled=${!isReady}>${say(`act.${key}`)}</button>
+        ${isOffered ? html`<button class="primary ${isFinal ? 'danger' : ''}" ?disabled=${!isReady}>${say(`act.${key}`)}</button>` : nothing}
       </p>
     </form>`;
     render(form, this.#dialog);

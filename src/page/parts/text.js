@@ -23,7 +23,7 @@ export const moment = (at) => html`<time datetime=${at} title=${at}>${clock(at)}
 
 export const jobLink = (name, tone = '') => html`<a class=${tone} href="#/jobs/${name}">${name}</a>`;
 
-export const codeLink = (code) => html`<a href="#/errors/${code}">${code}</a>`;
+export const codeLink = (code) => (code ? html`<a href="#/errors/${code}">${code}</a>` : nothing);
 
 export const more = (n) => (n > 0 ? html`<p class="more"><a href="#/jobs">${say('more', { n })}</a></p>` : nothing);
 

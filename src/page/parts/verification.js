@@ -1,7 +1,7 @@
 // A job's latest `verify`: its progress, the result for each table, and the button that starts or stops it.
 
 import { html, nothing } from '../vendor/lit-html.js';
-import { mayOperate, verifyAction } from '../actions.js';
+import { mayOperate, resyncAction, verifyAction } from '../actions.js';
 import { clock, count, valueText } from '../format.js';
 import { paragraph, say } from '../words.js';
 import { actionButton } from './confirm.js';
@@ -37,9 +37,16 @@ export function verificationSection(job, page) {
   const body = html`<div class="verification">
     ${report ? results(report, data.table_verdicts) : html`<p>${say('verify.never')}</p>`}
     ${page.isSilent ? nothing : failure(error)}
-    <p class="buttons">${actionButton(verifyAction(job, isRunning(report)), page.refresh)}</p>
+    <p class="buttons">${actions(job, report).map((action) => actionButton(action, page.refresh))}</p>
   </div>`;
   return section('verify.title', body);
+}
+
+/** The report outlasts a resynchronization, so the job's state says whether its differences still stand. */
+function actions(job, report) {
+  const differing = report?.tables.filter((result) => result.differences > result.repaired).map((result) => result.source) ?? [];
+  const isRepairable = differing.length && job.comparison === 'differs' && job.state !== 'copying' && !isRunning(report);
+  return [...(isRepairable ? [{ ...resyncAction(job, differing), isPrimary: true }] : []), verifyAction(job, isRunning(report))];
 }
 
 function results(report, verdicts) {

@@ -36,8 +36,8 @@ export function frame(page, content) {
 
 function navigation({ jobs, members }) {
   const current = location.hash.split('/')[1] ?? '';
-  const link = (place, key, troubles = []) => html`<a href="#/${place}" aria-current=${place === current ? 'page' : nothing}>
-    ${say(key)}${troubles.length ? html`<b>${troubles.length}</b>` : nothing}</a>`;
+  const link = (place, key, problems = []) => html`<a href="#/${place}" aria-current=${place === current ? 'page' : nothing}>
+    ${say(key)}${problems.length ? html`<b>${problems.length}</b>` : nothing}</a>`;
   return html`<nav>
     ${link('', 'overview.title')}
     ${link('jobs', 'jobs.title', jobs.filter(needsOperator))}

@@ -1,7 +1,7 @@
-// One job, from what matters most down to the details: state and advice, stages, the last hour, copy, placement, history.
+// One job, from what matters most down to the details: state and advice, stages, charts, copy, tables, log, placement, history.
 
 import { html, nothing } from '../vendor/lit-html.js';
-import { jobActions, mayOperate } from '../actions.js';
+import { cutoverActions, jobActions, mayOperate, recommendedAction } from '../actions.js';
 import { clock, count, duration } from '../format.js';
 import { errorOf, explain, needsOperator, outlook, since, state, toneOf } from '../situation.js';
 import { paragraph, say } from '../words.js';
@@ -9,11 +9,14 @@ import { alertSection } from '../parts/alerts.js';
 import { chart } from '../parts/chart.js';
 import { actionButton } from '../parts/confirm.js';
 import { conflictBox } from '../parts/conflict.js';
+import { cutoverSteps } from '../parts/cutover.js';
 import { historyList, verb } from '../parts/events.js';
 import { failure } from '../parts/faults.js';
+import { logSection } from '../parts/log.js';
 import { mark } from '../parts/mark.js';
 import { placement } from '../parts/placement.js';
 import { positionFacts, stageLine } from '../parts/stages.js';
+import { tablesSection } from '../parts/tables.js';
 import { codeLink, headline, moment, prose, section, table } from '../parts/text.js';
 import { verificationSection } from '../parts/verification.js';
 import { editLink } from './submit.js';
@@ -21,10 +24,12 @@ import { editLink } from './submit.js';
 const SLOW_FRESH_MS = 5_000;
 /** A change is named beside a trouble that began at most so long after it. A guess. */
 const SUSPECT_MS = 15 * 60_000;
-const TABLES_MAX = 200;
-const TABLE_STATES = ['copying', 'resyncing', 'indexing', 'waiting', 'done'];
+const TABLES_MAX = 20;
 const LAG_SCALE = { format: duration, units: [1_000, 60_000, 3_600_000, 86_400_000], top: 10_000 };
 const ROWS_SCALE = { format: count, units: [1], top: 10 };
+
+/** The key of the period that the charts show. */
+let period = 'hour';
 
 export function jobView(page, name) {
   const line = page.jobs.find((job) => job.name === name);
@@ -43,7 +48,7 @@ export function jobView(page, name) {
 
 function head(job, events, page) {
   const { why, advice } = explain(job, page);
-  const actions = mayOperate(page) ? jobActions(job) : [];
+  const actions = mayOperate(page) ? headActions(job, page) : [];
   return html`<div class="headline job-head ${toneOf(job)}">
     <h1>${mark(job)}${job.name}</h1>
     <div class="buttons">${actions.map((action) => actionButton(action, page.refresh))}${editLink(job, page)}</div>
@@ -52,6 +57,12 @@ function head(job, events, page) {
     <p>${prose(paragraph(outlook(job, page.now_ms), suspectChange(job, events)))}</p>
     <p class="advice">${prose(advice)}</p>
   </div>`;
+}
+
+function headActions(job, page) {
+  const recommended = recommendedAction(job);
+  const others = [...jobActions(job), ...cutoverActions(job, page)];
+  return recommended ? [recommended, ...others.map((action) => ({ ...action, isPrimary: false }))] : others;
 }
 
 function suspectChange(job, events) {
@@ -68,14 +79,23 @@ function details(job, events, series, page) {
   const reports = errors.map((error) => rawError(error, explain(job, page)));
   return html`
     ${errors.length ? section('job.errors', reports) : nothing}
+    ${switchSection(job, page)}
     ${section('job.stages', [stageLine(status, toneOf(job)), positionFacts(status)])}
     ${series ? charts(job, series, events, page) : nothing}
     ${status.copy.tables_done < status.copy.tables ? section('copy.title', copy(status.copy)) : nothing}
+    ${tablesSection(job, page)}
     ${verificationSection(job, page)}
+    ${logSection(job, page)}
     <div class="columns">
       ${section('job.placement', placement(status))}
       ${section('job.history', historyList({ name: job.name, events }))}
     </div>`;
+}
+
+function switchSection({ name, detail }, page) {
+  const { data } = detail.switch && mayOperate(page) ? page.queries.read(`jobs/${name}/switch`) : {};
+  const primary = data?.primary && html`<p class="advice">${say('switch.primary', data)}</p>`;
+  return data ? section('switch.title', [primary ?? nothing, cutoverSteps(data)]) : nothing;
 }
 
 /** It stays untranslated, because people search for it. What the head of the page already says is left out. */
@@ -85,32 +105,40 @@ const rawError = ({ code, at, text, fix }, { why, advice }) => html`<div class="
   ${fix === advice ? nothing : html`<p class="quiet">${prose(fix)}</p>`}
 </div>`;
 
-function charts(job, series, history, { draw }) {
-  if (series.lag_ms.every((ms) => ms === null)) return nothing;
+function charts(job, hour, history, { draw }) {
+  if (hour.day.lag_ms.every((ms) => ms === null)) return nothing;
+  const series = period === 'day' ? { ...hour.day, now_ms: hour.now_ms } : hour;
+  const periodButton = (key) => {
+    const choose = () => {
+      period = key;
+      draw();
+    };
+    return html`<button aria-pressed=${period === key} @click=${choose}>${say(`chart.${key}`)}</button>`;
+  };
   const events = history.map(({ at, by, what, changes }) => ({
     at: Date.parse(at),
     text: [by, verb(what), changes ?? job.name].join(' '),
   }));
-  const shared = { series, events, tone: toneOf(job), draw };
-  return html`<div class="columns">
+  const shared = { series, period, events, tone: toneOf(job), draw };
+  return html`<div class="groups periods">${['hour', 'day'].map(periodButton)}</div><div class="columns">
     ${chart({ ...shared, title: say('chart.lag'), values: series.lag_ms, scale: LAG_SCALE })}
     ${chart({ ...shared, title: say('chart.rows'), values: series.rows_per_s, scale: ROWS_SCALE })}
   </div>`;
 }
 
+/** Lists only the tables that are in progress. The section on tables has all of them. */
 function copy({ tables_detail, tables_done, tables, rows, rows_estimate, held }) {
-  const sorted = [...tables_detail].sort((a, b) => TABLE_STATES.indexOf(a.state) - TABLE_STATES.indexOf(b.state));
+  const active = tables_detail.filter(({ state }) => state !== 'done' && state !== 'waiting').slice(0, TABLES_MAX);
   const totals = say('copy.totals', { tables_done, tables, rows: count(rows), estimate: count(rows_estimate) });
   return html`
     <p>${paragraph(totals, held && say('copy.held'))}</p>
-    ${table('copy', ['table', 'state', 'rows'], sorted.slice(0, TABLES_MAX).map(tableRow))}
-    ${tables > TABLES_MAX ? html`<p class="more">${say('more', { n: tables - TABLES_MAX })}</p>` : nothing}`;
+    ${active.length ? table('copy', ['table', 'state', 'rows'], active.map(tableRow)) : nothing}`;
 }
 
 function tableRow({ schema, table, state, rows, rows_estimate }) {
-  const hasAllRows = state === 'done' || state === 'indexing';
+  const hasAllRows = state === 'indexing';
   const share = hasAllRows ? 1 : rows / (rows_estimate || Infinity);
-  return html`<tr class=${state === 'done' ? 'held' : 'busy'}>
+  return html`<tr class="busy">
     <th scope="row">${schema}.${table}</th>
     <td>${say(`copy.${state}`)}</td>
     <td><progress value=${share}></progress> ${count(rows)}${hasAllRows ? nothing : ` / ${count(rows_estimate)}`}</td>

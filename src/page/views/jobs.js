@@ -7,7 +7,7 @@ import { say } from '../words.js';
 import { sparkline } from '../parts/chart.js';
 import { mark } from '../parts/mark.js';
 import { jobLink, table } from '../parts/text.js';
-import { submitLink } from './submit.js';
+import { submitLinks } from './submit.js';
 
 const GROUPS = ['all', 'act', 'watch', 'busy', 'held', 'ok'];
 const LAGS_FRESH_MS = 15_000;
@@ -35,7 +35,7 @@ export function jobsView(page) {
       <div class="groups">${GROUPS.map(groupButton)}</div>
       <input id="filter" type="search" placeholder=${say('jobs.filter')} aria-label=${say('jobs.filter')}
         .value=${filter.text} @input=${(event) => choose({ text: event.target.value })}>
-      ${submitLink(page)}
+      ${submitLinks(page)}
     </div>
     ${table(
       'jobs',

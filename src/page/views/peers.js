@@ -1,7 +1,7 @@
 // The peers by site: their state, what they run, and draining them.
 
 import { html, nothing } from '../vendor/lit-html.js';
-import { drainAction, mayDrain } from '../actions.js';
+import { drainAction, mayAdministerCluster } from '../actions.js';
 import { say } from '../words.js';
 import { actionButton } from '../parts/confirm.js';
 import { headline, table } from '../parts/text.js';
@@ -14,7 +14,7 @@ export function peersView(page) {
     ${headline(say('peers.title'), say('top.seen', { peer: page.as_seen_by }))}
     ${table(
       'peers',
-      mayDrain(page) ? [...COLUMNS, 'action'] : COLUMNS,
+      mayAdministerCluster(page) ? [...COLUMNS, 'action'] : COLUMNS,
       members.map((member) => row(member, page)),
     )}`;
 }
@@ -29,6 +29,6 @@ function row(member, page) {
     <td>${isUp ? member.tasks.sink : '–'}</td>
     <td>${member.version}</td>
     <td><code>${member.address}</code></td>
-    ${mayDrain(page) ? html`<td>${isUp ? actionButton(drainAction(member), page.refresh) : nothing}</td>` : nothing}
+    ${mayAdministerCluster(page) ? html`<td>${isUp ? actionButton(drainAction(member), page.refresh) : nothing}</td>` : nothing}
   </tr>`;
 }

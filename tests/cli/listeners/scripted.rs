@@ -298,7 +298,12 @@ impl ScriptedCluster {
         Ok(match command {
             Command::Members(_) => CommandResponse::Members(members()),
             Command::Jobs(_) => CommandResponse::Jobs(jobs()),
-            Command::Overview(_) | Command::Show(_) => {
+            Command::Overview(_)
+            | Command::Show(_)
+            | Command::Tables(_)
+            | Command::Logs(_)
+            | Command::Browse(_)
+            | Command::Databases(_) => {
                 return Err(CommandError::not_ready("`overview`", "it is not scripted"));
             }
             Command::Status(status) => CommandResponse::Status(known(&status.job, self.status())?),

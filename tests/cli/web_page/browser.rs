@@ -1,12 +1,15 @@
 //! A real headless Chromium with one tab, driven over the DevTools protocol on a pipe.
 //!
-//! `PEER_TEST_CHROMIUM` names the program. It ends by itself when the pipe closes, so it does not outlive a test that is killed.
+//! `PEER_TEST_SCREENSHOTS` names a folder for screenshots. `PEER_TEST_CHROMIUM` names the program.
+//! It ends by itself when the pipe closes, so it does not outlive a test that is killed.
 
 use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use data_encoding::BASE64;
 use serde_json::{Value, json};
 
 use crate::support::programs::tool;
@@ -98,6 +101,45 @@ impl Browser {
             "{{ const field = {REACHABLE}.querySelector('{selector}'); field.focus(); field.select(); true }}"
         ));
         self.call("Input.insertText", json!({"text": text}));
+    }
+
+    /// Waits for the option that begins with this text, and selects it.
+    pub fn select(&mut self, name: &str, label: &str) {
+        self.until(&format!(
+            "{{ const list = document.querySelector('select[name={name}]'); \
+             list.value = [...list.options].find((option) => option.text.startsWith({})).value; \
+             list.dispatchEvent(new Event('change')) }}",
+            json!(label)
+        ));
+    }
+
+    /// Waits for the checkbox with this label, and clicks it.
+    pub fn tick(&mut self, label: &str) {
+        self.until(&format!(
+            "[...document.querySelectorAll('label')].find((one) => one.innerText.trim() === {}).click(), true",
+            json!(label)
+        ));
+    }
+
+    /// Asserts that the view fits a phone. Also saves screenshots of both themes at both widths, if they are wanted.
+    pub fn inspect_layout(&mut self, name: &str) {
+        for width in [390, 1280] {
+            self.resize(width);
+            let used = self.evaluate("document.documentElement.scrollWidth");
+            assert!(used.as_u64().unwrap() <= u64::from(width), "{name} is {used} pixels wide");
+            let Some(folder) = std::env::var_os("PEER_TEST_SCREENSHOTS") else {
+                continue;
+            };
+            for theme in ["dark", "light"] {
+                self.evaluate(&format!(
+                    "localStorage.theme = document.documentElement.dataset.theme = '{theme}'"
+                ));
+                let has_dialog = self.evaluate("document.querySelector('dialog') !== null") == true;
+                let image = self.call("Page.captureScreenshot", json!({"captureBeyondViewport": !has_dialog}));
+                let png = BASE64.decode(image["data"].as_str().unwrap().as_bytes()).unwrap();
+                std::fs::write(Path::new(&folder).join(format!("{name}-{theme}-{width}.png")), png).unwrap();
+            }
+        }
     }
 
     /// Waits until a JavaScript expression is true.

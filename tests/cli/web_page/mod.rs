@@ -1,6 +1,7 @@
 //! The web page of a real peer in a real browser. A browser takes long to start, so each test is a story of several steps.
 
 mod browser;
+mod two_sites;
 
 use std::time::Duration;
 
@@ -128,6 +129,7 @@ fn every_view_fits_a_phone_in_chinese(cluster: &TestCluster, browser: &mut Brows
         ("#/databases", "还没有数据库组"),
         ("#/changes", "提交了 page"),
         ("#/submit", "检查并生成计划"),
+        ("#/new", "测试两端连接"),
         ("#/jobs/page/edit", "放弃修改"),
         ("#/errors/PEER1314", "Usual causes"),
         ("#/jobs/page", "目标端现值"),

@@ -6,6 +6,7 @@ pub mod evaluation;
 mod observed_lags;
 mod stages;
 pub(crate) mod summary;
+pub mod table_list;
 pub mod timeline;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The last hour of one job: its lag and speed every five seconds, and how long it has been late or stalled.
+//! The recent past of one job: its lag and speed every five seconds for an hour, their peaks for a day, and how long it has been late
+//! or stalled.
 //!
 //! `actors::timelines` records samples from gossip, and `health` and `peer status` read them. Times are monotonic.
 
@@ -9,8 +10,10 @@ use std::time::Duration;
 /// Time between two samples.
 pub const STEP: Duration = Duration::from_secs(5);
 pub const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
-/// Number of samples kept: one hour's worth, which takes 8 KB.
-const STEPS_MAX: usize = 60 * STEPS_PER_MINUTE;
+/// The time that one peak of the last day covers.
+pub const DAY_STEP: Duration = Duration::from_secs(120);
+/// Number of points in a series, which takes 8 KB: an hour of `STEP`, or a day of `DAY_STEP`.
+const POINTS_MAX: usize = 720;
 /// Number of steps over which the lag trend is computed. More steps give a steadier but slower trend (a guess).
 const TREND_STEPS: usize = 6;
 
@@ -26,33 +29,30 @@ pub struct JobSample {
     pub is_stalled: bool,
 }
 
-/// The samples of one job, oldest first.
+/// Equally spaced points, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct Timeline {
+pub struct Series {
     points: VecDeque<Point>,
     /// Number of the step after the newest point.
     next_step: u64,
-    behind_since: Option<Duration>,
-    stalled_since: Option<Duration>,
 }
 
-impl Timeline {
-    /// Adds a sample. Missed steps, for example while the process was frozen, stay empty.
-    pub fn record(&mut self, now: Duration, sample: JobSample) {
-        let step = now.as_secs() / STEP.as_secs();
-        let Some(missed) = step.checked_sub(self.next_step) else {
-            return;
-        };
-        if !self.points.is_empty() {
-            (0..missed).take(STEPS_MAX).for_each(|_| self.push(Point::default()));
+impl Series {
+    /// Missed steps, for example while the process was frozen, stay empty. Samples within one step are merged into their peak.
+    fn record(&mut self, step: u64, sample: JobSample) {
+        let missed = (self.next_step..step).take(if self.points.is_empty() { 0 } else { POINTS_MAX });
+        let new_points = missed.count() + usize::from(step >= self.next_step);
+        for _ in 0..new_points {
+            if self.points.len() == POINTS_MAX {
+                self.points.pop_front();
+            }
+            self.points.push_back(Point::default());
         }
-        self.push(Point {
-            lag_ms: sample.lag_ms.map(pack),
-            rows_per_s: sample.rows_per_s.map(pack),
-        });
-        self.next_step = step + 1;
-        self.behind_since = sample.is_behind.then(|| self.behind_since.unwrap_or(now));
-        self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
+        if let Some(point) = self.points.back_mut() {
+            point.lag_ms = point.lag_ms.max(sample.lag_ms.map(pack));
+            point.rows_per_s = point.rows_per_s.max(sample.rows_per_s.map(pack));
+        }
+        self.next_step = self.next_step.max(step + 1);
     }
 
     pub fn lags_ms(&self) -> Vec<Option<u64>> {
@@ -62,10 +62,37 @@ impl Timeline {
     pub fn rows_per_s(&self) -> Vec<Option<u64>> {
         self.points.iter().map(|point| point.rows_per_s.map(unpack)).collect()
     }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    hour: Series,
+    day: Series,
+    behind_since: Option<Duration>,
+    stalled_since: Option<Duration>,
+}
+
+impl Timeline {
+    pub fn record(&mut self, now: Duration, sample: JobSample) {
+        self.hour.record(now.as_secs() / STEP.as_secs(), sample);
+        self.day.record(now.as_secs() / DAY_STEP.as_secs(), sample);
+        self.behind_since = sample.is_behind.then(|| self.behind_since.unwrap_or(now));
+        self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
+    }
+
+    /// Returns one point per [`STEP`].
+    pub fn hour(&self) -> &Series {
+        &self.hour
+    }
+
+    /// Returns one point per [`DAY_STEP`].
+    pub fn day(&self) -> &Series {
+        &self.day
+    }
 
     /// Returns the recent growth of the lag, in milliseconds per second; `None` with fewer than two lag samples.
     pub fn lag_trend(&self) -> Option<i64> {
-        let recent = self.points.iter().rev().take(TREND_STEPS + 1);
+        let recent = self.hour.points.iter().rev().take(TREND_STEPS + 1);
         let mut lags = recent.map_while(|point| Some(i64::from(point.lag_ms?.get())));
         let newest = lags.next()?;
         let (steps, oldest) = (1..).zip(lags).last()?;
@@ -80,13 +107,6 @@ impl Timeline {
     /// Returns for how long the job has been stalled; `None` if it is not.
     pub(crate) fn stalled_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.stalled_since?))
-    }
-
-    fn push(&mut self, point: Point) {
-        if self.points.len() == STEPS_MAX {
-            self.points.pop_front();
-        }
-        self.points.push_back(point);
     }
 }
 
@@ -137,7 +157,18 @@ mod tests {
 
     #[test]
     fn only_the_last_hour_is_kept() {
-        assert_eq!(timeline(0..1000).lags_ms(), (280..1000).map(Some).collect::<Vec<_>>());
+        assert_eq!(timeline(0..1000).hour().lags_ms(), (280..1000).map(Some).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn peak_of_a_few_seconds_is_kept_for_a_day() {
+        let lags = |hours: u64| {
+            timeline((0..hours * 720).map(|step| if step == 100 { 9000 } else { 1 }))
+                .day()
+                .lags_ms()
+        };
+        assert_eq!((lags(24).len(), lags(24)[4]), (720, Some(9000)));
+        assert_eq!(lags(25), [Some(1); 720]);
     }
 
     #[test]
@@ -145,7 +176,7 @@ mod tests {
         let mut timeline = timeline([0]);
         timeline.record(STEP * 3, lag(7));
         timeline.record(STEP * 3, lag(8));
-        assert_eq!(timeline.lags_ms(), [Some(0), None, None, Some(7)]);
+        assert_eq!(timeline.hour().lags_ms(), [Some(0), None, None, Some(8)]);
         assert_eq!(timeline.lag_trend(), None);
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use peer_replication::apply::{CommitSizes, Group, GroupTables, RowByRowLog, WriterLimit};
+use peer_replication::apply::{ChangeTally, CommitSizes, Group, GroupTables, RowByRowLog, WriterLimit};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Epoch, NodeId, Seq};
@@ -22,12 +22,14 @@ use peer_replication::stream::{
     BEHIND_MS, BinlogPosition, CopyRow, LagClock, Position, Progress, TransactionId, TransactionSet, as_ms,
 };
 use peer_schema::sql::name::TableName;
+use peer_schema::table::{TableKind, TableSchema};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::byte_channel::Depth;
 use crate::sink::series::SinkSeries;
+use crate::sink::table_stats::TableStats;
 use crate::sink::verify_feed::VerifyFeed;
 use crate::timer::aligned_ticker;
 
@@ -48,6 +50,7 @@ const BUSY_AFTER: Duration = Duration::from_secs(2);
 pub struct SinkMeter {
     started_at: Instant,
     feed: VerifyFeed,
+    table_stats: TableStats,
     state: Mutex<State>,
 }
 
@@ -99,6 +102,7 @@ impl Default for SinkMeter {
         Self {
             started_at: Instant::now(),
             feed: VerifyFeed::default(),
+            table_stats: TableStats::default(),
             state: Mutex::default(),
         }
     }
@@ -107,13 +111,14 @@ impl Default for SinkMeter {
 impl SinkMeter {
     /// Creates the meter. Until the first heartbeat from the source, the lag is `lag_before` plus the time since the start.
     /// `feed` receives the rows that change.
-    pub fn new(lag_before: Option<Duration>, feed: VerifyFeed) -> Self {
+    pub fn new(lag_before: Option<Duration>, feed: VerifyFeed, table_stats: TableStats) -> Self {
         Self {
             state: Mutex::new(State {
                 lag: LagClock::inheriting(lag_before),
                 ..State::default()
             }),
             feed,
+            table_stats,
             ..Self::default()
         }
     }
@@ -298,8 +303,14 @@ impl SinkMeter {
         self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
     }
 
-    pub fn set_table_kinds(&self, kinds: Vec<KindGroup>) {
-        self.state.lock().status.details.table_kinds = kinds;
+    pub fn set_tables(&self, tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) {
+        self.state.lock().status.details.table_kinds = KindGroup::all(tables, &kind_of);
+        self.table_stats.set_tables(tables, kind_of);
+    }
+
+    /// Counts changes that have been applied. The ids in `tally` are indexes into `tables`.
+    pub fn count_changes(&self, tally: &ChangeTally, tables: &[TableSchema]) {
+        self.table_stats.add_changes(tally, tables);
     }
 
     /// Records transactions that contain no changes for the job. Only their position has to be committed.
@@ -819,7 +830,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lagging_status_persists_until_heartbeat() {
-        let meter = SinkMeter::new(Some(Duration::from_secs(60)), VerifyFeed::default());
+        let meter = SinkMeter::new(Some(Duration::from_secs(60)), VerifyFeed::default(), TableStats::default());
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_eq!(meter.status().lag_ms, Some(65_000));
         meter.heartbeat(TransactionSet::default(), 1_000_000);

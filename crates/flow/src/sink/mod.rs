@@ -7,6 +7,7 @@
 mod live_limits;
 mod meter;
 mod series;
+mod table_stats;
 mod verify_feed;
 
 use async_trait::async_trait;
@@ -14,6 +15,7 @@ pub use live_limits::LiveLimits;
 pub use meter::{Committed, SinkMeter, StallSource};
 use peer_replication::diagnostic::Diagnostic;
 pub use series::task_label;
+pub use table_stats::{ObservedTable, TableStats, TableStatsByJob};
 pub use verify_feed::{Applied, VerifyFeed, VerifyFeeds};
 
 use std::convert::Infallible;

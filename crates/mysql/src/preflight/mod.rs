@@ -6,6 +6,7 @@
 //! is the part that runs before a new job takes its fence, and `precheck_source_server` the part that its source task repeats.
 
 pub(super) mod access;
+mod catalog;
 pub(crate) mod connections;
 pub(super) mod log_coverage;
 pub(super) mod other_jobs;
@@ -39,6 +40,7 @@ use crate::source::session;
 use source_tables::ReadableTables;
 
 pub use access::{connect_failure, probe};
+pub use catalog::source_catalog;
 pub(crate) use other_jobs::upstream;
 pub use other_jobs::writers;
 pub(crate) use pair::check_pair;

@@ -256,6 +256,13 @@ async fn candidates(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableNa
     if spec.selection.is_empty() && !spec.tables.is_empty() {
         return Ok(Vec::new());
     }
+    let sql = format!("SELECT TABLE_SCHEMA, TABLE_NAME {}", from_user_tables(session, spec).await?);
+    let rows = session.rows::<(String, String)>(sql).await?;
+    Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+}
+
+/// Returns the clauses of a query that follow its columns: all base tables outside of the server's and peer's own schemas.
+pub(crate) async fn from_user_tables(session: &mut Session, spec: &JobSpec) -> Result<String, Error> {
     let own = own_schemas(session).await?;
     let skipped = own
         .iter()
@@ -263,11 +270,9 @@ async fn candidates(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableNa
         .chain(SYSTEM_SCHEMAS)
         .chain([spec.sink.meta_schema()]);
     let system: Vec<String> = skipped.map(quote::text).collect();
-    let sql = format!(
-        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') \
+    Ok(format!(
+        "FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') \
          AND TABLE_SCHEMA NOT IN ({}) ORDER BY TABLE_SCHEMA, TABLE_NAME",
         system.join(", ")
-    );
-    let rows = session.rows::<(String, String)>(sql).await?;
-    Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+    ))
 }

@@ -22,6 +22,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
 
 use crate::connector::Database;
 use crate::error::{Error, StartOver};
@@ -254,7 +255,9 @@ impl ChunkTasks {
             .collect();
         let is_divided = parts.len() > 1;
         self.spawn(id, async move {
-            let tasks = parts.into_iter().map(|part| AbortOnDropHandle::new(tokio::spawn(part)));
+            let tasks = parts
+                .into_iter()
+                .map(|part| AbortOnDropHandle::new(tokio::spawn(part.in_current_span())));
             let parts: Result<Vec<_>, Error> = join_all(tasks).await.into_iter().map(unwrap_join).collect();
             if is_divided && parts.as_ref().is_err_and(Error::is_connection_limit) {
                 return Ok((Vec::new(), ReadResult::Refused));
@@ -339,6 +342,7 @@ impl ChunkTasks {
         work: impl Future<Output = Result<(Vec<ChunkReader>, ReadResult), Error>> + Send + 'static,
     ) {
         let spec = self.spec.clone();
+        let work = work.in_current_span();
         self.running.spawn(async move {
             match work.await {
                 Ok((readers, answer)) => Ok(FinishedRead { table, readers, answer }),

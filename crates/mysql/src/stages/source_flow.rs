@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::info;
+use tracing::{Instrument, info};
 
 use crate::connector::Database;
 use crate::credentials;
@@ -323,10 +323,8 @@ impl SourceStages<'_> {
             reading.spawn(read_changes(IdleSource::new(DUMP_HEARTBEAT), pump));
         } else {
             let scope = scope.with_logged_names(clearance.logged_names().clone());
-            reading.spawn(read_changes(
-                self.open_reader(session, source, start, scope, urgency.clone()).await?,
-                pump,
-            ));
+            let reader = self.open_reader(session, source, start, scope, urgency.clone()).await?;
+            reading.spawn(read_changes(reader, pump).in_current_span());
         }
         let interleaver = Interleaver::new(endpoint, &start.tables, &start.copy, start.position.clone())
             .on_server(start.flavor)

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use peer_schema::row::Change;
 use peer_schema::table::{SchemaId, TableSchema};
 
+use crate::apply::change_tally::ChangeTally;
 use crate::apply::group_tables::GroupTables;
 use crate::apply::net_effect::{FoldError, NetEffect, TableEffect};
 use crate::apply::soft_delete::mark_deleted;
@@ -61,6 +62,8 @@ pub struct Group {
     pub transactions: u64,
     /// Row changes before folding.
     pub changes: u64,
+    /// The same changes, by table and operation.
+    pub tally: ChangeTally,
     /// Bytes of row images before folding.
     pub bytes: u64,
 }
@@ -151,6 +154,7 @@ impl Grouper {
     pub fn push(&mut self, mut part: TxnPart) -> Result<(), FoldError> {
         debug_assert_ne!(part.is_first, self.is_inside, "parts of one transaction follow each other");
         for change in &mut part.changes {
+            self.group.tally.count(change, part.commit_us);
             if change.images().1.is_none()
                 && let Some(table) = self.tables.get(change.table())
             {

@@ -2,6 +2,7 @@
 
 mod bisector;
 pub mod cascade;
+mod change_tally;
 pub(crate) mod commit_sizes;
 mod concurrency;
 pub mod concurrent;
@@ -16,6 +17,7 @@ mod soft_delete;
 pub(crate) mod writer_limit;
 
 pub use bisector::Bisector;
+pub use change_tally::{ChangeTally, TableChanges};
 pub use commit_sizes::{CommitSizes, RecentCommits, Sizes};
 pub use concurrency::{Completion, Concurrency};
 pub use conflict::{

@@ -1,5 +1,6 @@
 //! The checks before a job runs (`peer check`, `peer plan`, `peer grants`): its tables, its privileges, and conflicting jobs.
 
+mod catalog;
 pub mod circular;
 mod connections;
 pub mod finding;
@@ -10,6 +11,7 @@ pub mod overlap;
 mod report;
 mod table_plan;
 
+pub use catalog::{CatalogEntry, CatalogSchema, SourceCatalog};
 pub use connections::{ConnectionBudget, Shortage};
 pub use grants::{
     AccountGrants, BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, GrantRequirement, GrantScope, GrantStatement, JobGrants,

@@ -11,6 +11,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, RowKey, TableKind, TableSchema};
 use serde::{Deserialize, Serialize};
 
+use crate::check::catalog::SourceCatalog;
 use crate::check::circular::{Ring, Upstream};
 use crate::check::overlap::{JobTableInfo, OverlappingTable};
 use crate::diagnostic::error_code::ErrorCode;
@@ -34,6 +35,8 @@ pub enum CheckPart {
     Certificate(Task),
     /// List the secrets of this task that the peer lacks.
     Secrets(Task),
+    /// Log in to this task's database. On the source, also list all tables that the secret allows, whatever the job selects.
+    Browse(Task),
 }
 
 /// How a check treats a job that selects no table, or names a schema that does not exist.
@@ -107,6 +110,9 @@ pub struct CheckReport {
     /// The secrets that the peer lacks, each with the most similar name that it has. Set only for `CheckPart::Secrets`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_secrets: BTreeMap<String, Option<String>>,
+    /// Set only for `CheckPart::Browse` of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<SourceCatalog>,
 }
 
 impl CheckRequest {

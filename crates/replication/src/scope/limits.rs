@@ -59,6 +59,11 @@ impl TableLimits {
         self.tables.iter().any(|limit| !limit.mask.is_empty()) && self.tables.iter().any(is_open)
     }
 
+    /// Whether at least a part of the table may be sent.
+    pub fn allows_table(&self, name: &TableName) -> bool {
+        self.find(name).is_some()
+    }
+
     /// Returns a table's limit; `None` if the table is not allowed, or if an invalid pattern leaves that open.
     pub(super) fn find(&self, name: &TableName) -> Option<&TableLimit> {
         // MySQL 5.7 and MariaDB ignore this prefix.

@@ -6,6 +6,7 @@ mod recent_changes;
 mod report;
 mod request;
 mod suspects;
+mod table_verdict;
 mod verdict;
 
 pub use continuous::{ChangedRows, ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult};
@@ -18,4 +19,5 @@ pub use request::{
     KEYS_MAX, ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, TableSummary, query_timeout,
 };
 pub use suspects::{DifferenceKind, RowDifference, Suspects};
+pub use table_verdict::DatedVerdict;
 pub use verdict::Verdict;

@@ -5,9 +5,8 @@
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, Sink, SinkMeter, SinkReporter};
-use peer_replication::apply::{Group, Grouper};
+use peer_replication::apply::{ChangeTally, Group, Grouper};
 use peer_replication::ids::Seq;
-use peer_replication::job::KindGroup;
 use peer_replication::stream::{BinlogPosition, Chunk, CopyRow, Progress, TransactionSet, TxnPart};
 use peer_schema::table::SchemaId;
 use tokio_util::sync::CancellationToken;
@@ -277,6 +276,7 @@ impl<'a> ApplyPipeline<'a> {
     /// Defers a group that has no rows to write until a later commit.
     pub(super) fn defer_empty(&mut self, group: Group) {
         self.report.meter().record_empty(count(group.transactions), &group.added);
+        self.count_changes(&group.tally);
         self.empty.add(group);
         self.grant_credit();
     }
@@ -348,13 +348,16 @@ impl<'a> ApplyPipeline<'a> {
         self.report.meter().scope(self.target.progress().scope.as_deref());
         self.report
             .meter()
-            .set_table_kinds(KindGroup::all(&self.target.progress().tables, |table| {
-                table.contract().kind()
-            }));
+            .set_tables(&self.target.progress().tables, |table| table.contract().kind());
+    }
+
+    pub(super) fn count_changes(&self, tally: &ChangeTally) {
+        self.report.meter().count_changes(tally, &self.target.progress().tables);
     }
 
     pub(super) fn report_group(&mut self, seq: Seq, group: &Group, rows: u64) {
         self.report.meter().written(group, self.grouper.tables());
+        self.count_changes(&group.tally);
         self.report_commit(seq, &group.added, count(group.transactions), rows, Some(&group.position));
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
+use peer_replication::apply::ChangeTally;
 use peer_replication::job::LargeTransaction;
 use peer_replication::stream::{Item, TxnPart};
 use peer_schema::table::SchemaId;
@@ -130,11 +131,13 @@ impl IncomingTransaction<'_, '_> {
         let meter = self.pipeline.meter();
         let mut rows = 0;
         let mut bytes = 0;
+        let mut earlier_parts = ChangeTally::default();
         loop {
             if self.pipeline.grouper().is_part_full() && self.pipeline.grouper().is_inside_transaction() {
                 let part = self.pipeline.grouper().take();
                 rows += part.changes;
                 bytes += part.bytes;
+                earlier_parts.add(&part.tally);
                 let gtid = part.parts.last().map(|part| part.gtid.to_string());
                 meter.written(&part, self.pipeline.grouper().tables());
                 self.pipeline.target().large().submit(Arc::new(part)).await?;
@@ -148,6 +151,7 @@ impl IncomingTransaction<'_, '_> {
                 let last = Arc::new(last);
                 let seq = self.pipeline.target().large().commit(Arc::clone(&last)).await?;
                 meter.set_large_transaction(None);
+                self.pipeline.count_changes(&earlier_parts);
                 self.pipeline.report_group(seq, &last, rows);
                 self.pipeline.grant_credit();
                 return Ok(());

@@ -19,7 +19,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{SchemaId, TableSchema};
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{info, warn};
+use tracing::{Instrument, info, warn};
 
 use crate::error::Error;
 use crate::schema::inspect;
@@ -54,7 +54,7 @@ impl IndexBuild {
             table,
             is_exclusive,
             conn_id: session.connection_id(),
-            task: AbortOnDropHandle::new(tokio::spawn(build(session, on_target, is_exclusive))),
+            task: AbortOnDropHandle::new(tokio::spawn(build(session, on_target, is_exclusive).in_current_span())),
             outcome: None,
         })
     }

@@ -25,7 +25,7 @@ use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{debug, info};
+use tracing::{Instrument, debug, info};
 
 use crate::error::Error;
 use crate::server_load::ServerLoad;
@@ -306,7 +306,7 @@ impl CommitQueue {
         };
         let weight = work.weight();
         self.in_flight.push_back(InFlight {
-            task: AbortOnDropHandle::new(tokio::spawn(transaction.run(session, work))),
+            task: AbortOnDropHandle::new(tokio::spawn(transaction.run(session, work).in_current_span())),
             is_committed,
             ticket: Ticket {
                 writes,

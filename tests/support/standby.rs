@@ -7,17 +7,17 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::accounts;
-use crate::support::cluster::TestCluster;
-use crate::support::servers::{self, Server};
-use crate::support::wait::until;
+use super::accounts;
+use super::cluster::TestCluster;
+use super::servers::{self, Server};
+use super::wait::until;
 
-pub(super) const LIMIT: Duration = Duration::from_secs(90);
-pub(super) const OLD: usize = 0;
-pub(super) const NEW: usize = 1;
-pub(super) const PROMOTE: [&str; 3] = ["promote", "shop", "--yes"];
+pub const LIMIT: Duration = Duration::from_secs(90);
+pub const OLD: usize = 0;
+pub const NEW: usize = 1;
+pub const PROMOTE: [&str; 3] = ["promote", "shop", "--yes"];
 
-pub(super) struct Standby {
+pub struct Standby {
     pub sites: TestCluster,
     pub home: TempDir,
 }
@@ -48,6 +48,12 @@ impl Standby {
 
     /// `edit` changes the file that `peer init` has written.
     pub fn start_edited_job(&self, name: &str, schema: &str, edit: impl FnOnce(String) -> String, grant_flags: &[&str]) {
+        self.create_accounts(name, schema, edit, grant_flags);
+        self.run(OLD, &["submit", &format!("{name}.toml"), "--wait"]);
+    }
+
+    /// The steps of `start_edited_job` before the job is submitted.
+    pub fn create_accounts(&self, name: &str, schema: &str, edit: impl FnOnce(String) -> String, grant_flags: &[&str]) {
         let url = |site: usize| {
             self.sites
                 .expand(&format!("mysql://127.0.0.1:{}/{schema}", self.server(site).port))
@@ -61,7 +67,6 @@ impl Standby {
         until("both peers know of both secrets", LIMIT, || {
             self.try_run(OLD, &["check", file]).ok()
         });
-        self.run(OLD, &["submit", file, "--wait"]);
     }
 
     /// Repairs the link after a promotion, and waits until a peer has reached the old source.

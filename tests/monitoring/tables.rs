@@ -1,0 +1,115 @@
+//! `peer status JOB --tables`, and the metrics of tables.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::broker::Broker;
+use crate::support::cluster::TestCluster;
+use crate::support::metrics::{scrape, scrape_path};
+use crate::support::wait::until;
+
+/// Returns the name, state, inserts, updates, deletes and verdict of each table, as a peer without the sink task lists them.
+fn tables(cluster: &TestCluster, flags: &[&str]) -> Option<Value> {
+    let args = [&["status", &cluster.job.name, "--tables"], flags].concat();
+    let answer = cluster.peers.members[0].json(&args).ok()?;
+    let row = |table: &Value| {
+        let name = table["source"].as_str().unwrap().split_once('.').unwrap().1;
+        let verdict = &table["last_verdict"]["verdict"];
+        json!([
+            name,
+            table["state"],
+            table["inserts"],
+            table["updates"],
+            table["deletes"],
+            verdict
+        ])
+    };
+    Some(answer["tables"].as_array()?.iter().map(row).collect())
+}
+
+#[track_caller]
+fn await_tables(cluster: &TestCluster, expected: &Value) {
+    until(&format!("the tables are {expected}"), Duration::from_secs(60), || {
+        let actual = tables(cluster, &[])?;
+        println!("{actual}");
+        (actual == *expected).then_some(())
+    });
+}
+
+/// Includes changes that cancel each other out, and a transaction that is applied in parts.
+fn write_changes(cluster: &TestCluster) {
+    cluster.on_source(&[
+        "BEGIN; INSERT INTO {}.a VALUES (7, 'x'); DELETE FROM {}.a WHERE id = 7; COMMIT",
+        "SET cte_max_recursion_depth = 30000; INSERT INTO {}.b WITH RECURSIVE n (i) AS \
+         (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 25000) SELECT i, 'x' FROM n",
+        "UPDATE {}.b SET v = 'y' WHERE id <= 5",
+    ]);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn tables_show_their_changes_and_verdicts_through_a_pause() {
+    let cluster = TestCluster::builder("tablestats").tables(&["a", "b"]).two_sites(1, 1).build();
+    cluster.on_source(&["INSERT INTO {}.a VALUES (1, 'copied')"]);
+    cluster.start_job();
+    write_changes(&cluster);
+    await_tables(
+        &cluster,
+        &json!([["b", "streaming", 25_000, 5, 0, null], ["a", "streaming", 1, 0, 1, null]]),
+    );
+
+    cluster.on_target(&["UPDATE {}.a SET v = 'other'"]);
+    assert!(cluster.try_cli(&["verify", "tablestats"]).is_err());
+    cluster.job_command("pause");
+    let compared = |state| json!([["a", state, 1, 0, 1, "different"], ["b", state, 25_000, 5, 0, "equal"]]);
+    await_tables(&cluster, &compared("paused"));
+    cluster.job_command("resume");
+    await_tables(&cluster, &compared("streaming"));
+    assert_eq!(tables(&cluster, &["--filter", ".B"]).unwrap().as_array().unwrap().len(), 1);
+
+    let [source_peer, sink_peer] = &cluster.peers.members[..] else {
+        panic!("two peers")
+    };
+    let series = cluster.expand(r#"peer_applier_table_changes_total{replication="tablestats",table="{}.b",operation="update"}"#);
+    assert_eq!(scrape_path(sink_peer, "metrics/tables").get(&series), Some(&5.0));
+    assert!(scrape_path(source_peer, "metrics/tables").is_empty());
+    assert!(scrape(sink_peer).keys().all(|series| !series.contains("table=")));
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn tables_of_a_kafka_job_count_its_records() {
+    let cluster = TestCluster::builder("tablekafka")
+        .tables(&["a", "b"])
+        .kafka(Broker::shared())
+        .build();
+    cluster.start_kafka_job("");
+    write_changes(&cluster);
+    await_tables(
+        &cluster,
+        &json!([["b", "streaming", 25_000, 5, 0, null], ["a", "streaming", 1, 0, 1, null]]),
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn many_tables_are_listed_in_pages_and_bounded_in_metrics() {
+    let names: Vec<String> = (0..520).map(|number| format!("t{number:03}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let cluster = TestCluster::builder("tablepages").tables(&names).two_sites(1, 1).start();
+    cluster.on_source(&["INSERT INTO {}.t519 VALUES (1, 'x')"]);
+    let notable = until("the change is counted", Duration::from_secs(60), || {
+        tables(&cluster, &[]).filter(|tables| tables[0][0] == "t519")
+    });
+    assert_eq!(notable.as_array().unwrap().len(), 100);
+    let all = tables(&cluster, &["--all"]).unwrap();
+    let listed: Vec<&str> = all
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|table| table[0].as_str().unwrap())
+        .collect();
+    assert_eq!(listed, names);
+    assert_eq!(scrape_path(&cluster.peers.members[1], "metrics/tables").len(), 3 * 100);
+}
