@@ -81,8 +81,8 @@ fn tables_show_their_changes_and_verdicts_through_a_pause() {
 #[ignore = "needs Kafka"]
 fn tables_of_a_kafka_job_count_its_records() {
     let cluster = TestCluster::builder("tablekafka")
-        .tables(&["a", "b"])
         .kafka(Broker::shared())
+        .tables(&["a", "b"])
         .build();
     cluster.start_kafka_job("");
     write_changes(&cluster);

@@ -51,7 +51,11 @@ impl PeerCommand for Browse {
         let log_in = async |task| {
             let missing = missing_for_task(peer, &spec, task).await.into_iter().next();
             let outcome = match missing {
-                Some(fault) => Err(fault),
+                // Unlike `submit`, this command has no option to accept a missing secret.
+                Some(fault) => Err(Diagnostic {
+                    expected: "an existing secret".into(),
+                    ..fault
+                }),
                 None => browse(peer.me(), &spec, task).await,
             };
             let login = LoginView {
