@@ -22,7 +22,7 @@ jobs:
       # The fault tests create network namespaces, and --init reaps the processes that they kill.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - name: Prepare the container
@@ -30,14 +30,21 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
           apt-get install -y --no-install-recommends iproute2 jq procps python3
+      # Nearly every commit rebuilds the workspace's own crates, so the cache is renewed only when the dependencies may have changed.
+      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+        with:
+          path: |
+            ~/.cache/peer/ci
+            /usr/local/cargo/registry
+          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
       - run: .ci/run
 
-  # The README's two commands as a new user runs them: on Ubuntu, without root, and with the unoptimized build.
+  # The README's two commands as a new user runs them: on Ubuntu, without root or a cache, and with the unoptimized build.
   readme:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - run: scripts/demo
