@@ -7,6 +7,16 @@ SCRIPTS=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 
 say() { printf '%s\n' "$*" >&2; }
 
+# Reports a check that could not run, and records it for the last line of .ci/run. The hosted workflow must run every check.
+skip_check() {
+    if [[ ${GITHUB_ACTIONS:-} == true ]]; then
+        say "FAILED: could not run $1"
+        exit 1
+    fi
+    say "SKIPPED: $1"
+    [[ -z ${PEER_SKIPPED_CHECKS:-} ]] || printf '%s\n' "$1" >>"$PEER_SKIPPED_CHECKS"
+}
+
 # Installs system packages. Without root, sudo asks for a password except inside a test, which has no terminal.
 need_packages() (
     local apt=(env DEBIAN_FRONTEND=noninteractive apt-get) install=(install -y --no-install-recommends "$@")
