@@ -29,6 +29,9 @@ resources:
   requests:
     cpu: 500m
     memory: 256Mi
+  # Raise this together with limits.memory in extraConfig, and for very large rows. See docs/operations/capacity.md.
+  limits:
+    memory: 1Gi
 
 # Appended to cluster.toml, for tables such as [limits], [link.NAME] and [receiver.NAME].
 extraConfig: ""
