@@ -17,7 +17,7 @@ const TESTED_PAGES: [&str; 3] = ["guides/copy.md", "operations/first-day.md", "g
 
 /// Each page with its number of steps, and the reason why they are not run.
 const EXEMPT_PAGES: [(&str, usize, &str); 3] = [
-    ("operations/packages.md", 2, "installs system packages"),
+    ("operations/packages.md", 5, "needs a release build"),
     ("operations/nat.md", 2, "needs NAT gateways"),
     ("operations/tcp.md", 5, "needs a firewall, a proxy and an SSH server"),
 ];
