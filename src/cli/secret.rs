@@ -188,7 +188,6 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 AllowedSchemas::new(schemas.clone())
             };
             let policy = SecretPolicy::new(uses, schemas).with_limits(before.limits().cloned());
-            terminal::eprint_line(&format!("The secret allows {policy}."));
             let written = store.set(name, &endpoints, &trust, &policy, password);
             let written = written.and_then(|file| {
                 if client_files.is_empty() {
@@ -198,6 +197,7 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                 }
             });
             let file = written.map_err(|error| refuse(name, &error))?;
+            terminal::eprint_line(&format!("The secret allows {policy}."));
             let key = if *no_password && trust.socket.is_none() {
                 "client_certificate"
             } else if policy.uses().iter().eq([&SecretUse::Mask]) {

@@ -407,3 +407,29 @@ fn p13_replacing_a_secret_trusts_no_impostor_and_no_removed_server() {
         assert_eq!(pinned(), expected, "{endpoints}");
     }
 }
+
+#[test]
+fn short_mask_key_is_not_stored() {
+    let folder = tempfile::tempdir().unwrap();
+    let key_file = folder.path().join("key");
+    let secret = |args: &str, key: &str| {
+        fs::write(&key_file, key).unwrap();
+        fs::set_permissions(&key_file, fs::Permissions::from_mode(0o600)).unwrap();
+        let mut command = peer_command();
+        command.arg("secret").args(args.split(' ')).args(["--data-dir", "data"]);
+        let input = fs::File::open(&key_file).unwrap();
+        command.current_dir(folder.path()).stdin(input).output().unwrap()
+    };
+    assert!(secret("set login --for 127.0.0.1:1", "x").status.success());
+    for args in [
+        "set pii --for 127.0.0.1:1 --use mask",
+        "set pii --for 127.0.0.1:1 --use mask --password-file key",
+        "allow login --use mask",
+    ] {
+        let output = secret(args, "x");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("PEER1127"), "{args}: {error}");
+    }
+    let stored = secret("set pii --for 127.0.0.1:1 --use mask", "0123456789abcdef");
+    assert!(stored.status.success(), "{stored:?}");
+}

@@ -12,9 +12,6 @@ use peer_schema::table::TableSchema;
 use crate::connector::{Connector, Database};
 use crate::error::Error;
 
-/// A shorter key could be guessed from a value and its hash.
-const MASK_KEY_BYTES_MIN: usize = 16;
-
 /// Fails unless this machine's secret may be used for the given side of the job. Call it before acting on a job's definition.
 pub fn permit(connector: &Connector, spec: &JobSpec, task: Task) -> Result<(), Error> {
     let database = &connector.database(spec.database(task));
@@ -89,16 +86,17 @@ fn mask_key(source: &Database, name: &str) -> Result<KnownPassword, Error> {
     let source = source.resolve()?;
     let (reason, is_defined) = match find_secret(source.connector().secrets(), &source, name) {
         Ok(known) if !known.policy.uses().contains(&SecretUse::Mask) => (format!("it allows only {}", known.policy), true),
-        Ok(known) if known.text.len() < MASK_KEY_BYTES_MIN => {
-            (format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"), true)
-        }
+        Ok(known) => match secrets::check_mask_key(&known.text) {
+            Ok(()) => return Ok(known),
+            Err(reason) => (reason, true),
+        },
         Err(UnusableSecret { reason, .. }) if matches!(*reason, SecretError::NotFor { .. }) => {
             ("it is bound to another server".to_owned(), true)
         }
         Err(UnusableSecret { reason, .. }) if matches!(*reason, SecretError::Missing { .. }) => {
             ("this peer has no such secret".to_owned(), false)
         }
-        found => return Ok(found?),
+        Err(error) => return Err(error.into()),
     };
     let error = SecretError::NoMaskKey {
         name: name.to_owned(),

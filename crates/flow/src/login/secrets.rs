@@ -29,6 +29,8 @@ use crate::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
 const SUFFIX: &str = ".toml";
 /// Maximum size of a secret's file or a password file. It has room for the limits of the largest job.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// A shorter key could be guessed from a value and its hash.
+const MASK_KEY_BYTES_MIN: usize = 16;
 pub const NAME_FORM: &str = "1 to 64 letters, digits, _ and -, beginning with a letter or digit";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,11 +158,23 @@ impl SecretError {
     pub fn fault(&self, object: impl Into<String>) -> Diagnostic {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
-            Self::Forbidden { .. } | Self::OtherSocketUser { .. } | Self::NoMaskKey { .. } => "a secret that allows this use",
+            Self::Forbidden { .. } | Self::OtherSocketUser { .. } => "a secret that allows this use",
+            Self::NoMaskKey { .. } => "a long random key that allows the use `mask`",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
         Diagnostic::new(self.code(), object, self.to_string(), expected, self.fix())
     }
+}
+
+/// Checks that `text` is long enough to be the key of a hash mask.
+///
+/// # Errors
+/// The reason for [`SecretError::NoMaskKey`].
+pub fn check_mask_key(text: &str) -> Result<(), String> {
+    if text.len() < MASK_KEY_BYTES_MIN {
+        return Err(format!("it has fewer than {MASK_KEY_BYTES_MIN} characters"));
+    }
+    Ok(())
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -394,6 +408,17 @@ impl SecretStore {
 
     fn save(&self, name: &str, secret: &SecretFile) -> Result<PathBuf, SecretError> {
         let file = self.file_of(name)?;
+        // Another program may write a password file later, so the key is also checked at each use.
+        if secret.uses.contains(&SecretUse::Mask)
+            && let Ok(key) = password_of(&file, secret.clone())
+        {
+            check_mask_key(&key).map_err(|reason| SecretError::NoMaskKey {
+                name: name.to_owned(),
+                endpoint: secret.endpoints.first().cloned().unwrap_or_default(),
+                reason,
+                is_defined: file.exists(),
+            })?;
+        }
         let written = SecretFile {
             certificates: secret.certificates.iter().map(|digits| format!("sha256:{digits}")).collect(),
             ..secret.clone()
