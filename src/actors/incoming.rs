@@ -85,6 +85,10 @@ pub(crate) async fn run(incoming: &mut IncomingStreams, own: PeerHandle, stop: C
 
 async fn serve(arrived: IncomingStream, own: &PeerHandle) {
     let peer = arrived.peer.clone();
+    // A member could otherwise hide its name from the audit log by padding its certificate chain.
+    let Some(key) = arrived.stream.introducer() else {
+        return warn!(%peer, "stream refused: its certificates do not identify a key");
+    };
     match arrived.kind {
         StreamKind::Gossip => {}
         StreamKind::TableSync => {
@@ -92,12 +96,12 @@ async fn serve(arrived: IncomingStream, own: &PeerHandle) {
                 debug!(%peer, error = %error.one_line(), "table exchange ended early");
             }
         }
-        StreamKind::Subscribe => subscribe(arrived.stream, own).await,
-        StreamKind::Control => control(arrived.stream, own).await,
+        StreamKind::Subscribe => subscribe(arrived.stream, &key, own).await,
+        StreamKind::Control => control(arrived.stream, &key, own).await,
     }
 }
 
-async fn subscribe(mut stream: Stream, own: &PeerHandle) {
+async fn subscribe(mut stream: Stream, key: &Introducer, own: &PeerHandle) {
     let peer = stream.peer().clone();
     let request = match timeout(REQUEST_TIMEOUT, stream.recv::<Subscribe>()).await {
         Ok(Ok(request)) => request,
@@ -111,7 +115,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     let sender = peer.clone();
     let job = request.job.clone();
     let refusal = admitted.clone().err();
-    let audited = privileged::audit(&auditor, &sender, "subscribe", job, refusal.as_ref());
+    let audited = privileged::audit(&auditor, &sender, key, "subscribe", job, refusal.as_ref());
     if let Err(fault) = admitted {
         let report = Json::new(FlowError::from(fault).report(own.now_rfc3339()));
         drop(
@@ -206,11 +210,10 @@ fn rates(own: u64, shared: Option<RateLimit>) -> Vec<RateLimit> {
     [RateLimit::new(own)].into_iter().chain(shared).collect()
 }
 
-async fn control(mut stream: Stream, own: &PeerHandle) {
-    let key = stream.introducer();
+async fn control(mut stream: Stream, key: &Introducer, own: &PeerHandle) {
     while let Ok(received) = timeout(CONTROL_IDLE_MAX, stream.recv::<Request>()).await {
         let response = match received {
-            Ok(request) => handle_audited(request, stream.peer(), key.as_ref(), own).await,
+            Ok(request) => handle_audited(request, stream.peer(), key, own).await,
             Err(TransportError::Wire {
                 source: WireError::Malformed { reason, .. },
                 ..
@@ -236,7 +239,7 @@ fn unsupported_request(peer: &str, reason: &str) -> Response {
     Response::Refused(Json::new(fault))
 }
 
-async fn handle_audited(request: Request, sender: &NodeId, key: Option<&Introducer>, own: &PeerHandle) -> Response {
+async fn handle_audited(request: Request, sender: &NodeId, key: &Introducer, own: &PeerHandle) -> Response {
     let described = privileged::audit_subject(&request);
     let response = handle_request(request, sender, key, own)
         .await
@@ -246,17 +249,12 @@ async fn handle_audited(request: Request, sender: &NodeId, key: Option<&Introduc
             Response::Refused(fault) => Some(&**fault),
             _ => None,
         };
-        privileged::audit(own, sender, action, job, refusal).await;
+        privileged::audit(own, sender, key, action, job, refusal).await;
     }
     response
 }
 
-async fn handle_request(
-    request: Request,
-    sender: &NodeId,
-    key: Option<&Introducer>,
-    own: &PeerHandle,
-) -> Result<Response, Diagnostic> {
+async fn handle_request(request: Request, sender: &NodeId, key: &Introducer, own: &PeerHandle) -> Result<Response, Diagnostic> {
     Ok(match request {
         Request::Ping => Response::Pong,
         Request::CallBack { address } => Response::CalledBack {

@@ -8,7 +8,7 @@ use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
 use peer::transport::key::ClusterKey;
 use peer::transport::message::{Request, Response, StreamKind};
-use peer_replication::ids::NodeId;
+use peer_replication::ids::{JobName, NodeId};
 use peer_replication::wire::Json;
 use peer_schema::stable_hash::hex256;
 use serde::de::DeserializeOwned;
@@ -21,8 +21,12 @@ use crate::support::wait::until;
 
 /// An endpoint with a stolen key, under a node id that nobody has seen.
 fn thief(key_file: &str) -> Endpoint {
+    endpoint_as("thief", key_file)
+}
+
+fn endpoint_as(node: &str, key_file: &str) -> Endpoint {
     let key = ClusterKey::load(Path::new(key_file)).unwrap();
-    let config = EndpointConfig::new("127.0.0.1:0".parse().unwrap(), NodeId("thief".into()), key, "default");
+    let config = EndpointConfig::new("127.0.0.1:0".parse().unwrap(), NodeId(node.into()), key, "default");
     Endpoint::bind(config).unwrap().0
 }
 
@@ -254,4 +258,24 @@ async fn peer_that_evicts_a_revocation_does_not_confirm_it() {
     assert_eq!(answer["silent"], json!(["two"]), "{answer}");
     peers.peer("two").json(&["node", "revoke", "lost", "--force"]).unwrap();
     assert_refused(&thief, address(&peers, "two")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
+async fn request_under_the_node_id_of_another_peer_is_audited_under_its_own_key() {
+    let peers = peers_with_own_keys("framed");
+    let listed = peers.peer("one").json(&["members"]).unwrap();
+    let members = listed["members"].as_array().unwrap();
+    let framed = members.iter().find(|member| member["name"] == "one").unwrap();
+    let node = framed["id"].as_str().unwrap();
+    let thief = endpoint_as(node, &peers.peer_key("stolen"));
+    let job = JobName("orders".into());
+    let request = Request::InspectTarget { job };
+    thief.request(address(&peers, "two"), &request).await.unwrap();
+
+    let audit = peers.peer("two").json(&["cluster", "audit"]).unwrap();
+    let entries = audit["entries"].as_array().unwrap();
+    let entry = entries.iter().find(|entry| entry["command"] == "read-conflicts").unwrap();
+    assert_eq!(entry["from"], format!("{node} with the key of stolen"));
+    assert_eq!(entry["who"], "peer stolen");
 }

@@ -188,7 +188,7 @@ impl SharedAccess {
         theirs: TokenTable,
         seen: &AuditSeen,
         sender: &NodeId,
-        key: Option<&Introducer>,
+        key: &Introducer,
     ) -> Result<Response, Diagnostic> {
         self.merge_tokens(theirs, sender, key).await;
         let records = self.audit.after(seen.clone(), RECORD_BYTES_MAX).await;
@@ -198,7 +198,7 @@ impl SharedAccess {
     }
 
     /// Merges another peer's revocations, and responds with all revocations that this peer knows.
-    pub async fn handle_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) -> Response {
+    pub async fn handle_revocations(&self, theirs: RevocationList, key: &Introducer) -> Response {
         self.merge_revocations(theirs, key).await;
         Response::RevocationsShared(Json::new(self.revocations.list()))
     }
@@ -212,12 +212,12 @@ impl SharedAccess {
     }
 
     /// Sends a request, and returns the response together with the identity that the responding peer has proved.
-    async fn ask(&self, address: &Destination, request: &Request) -> Option<(Response, NodeId, Option<Introducer>)> {
+    async fn ask(&self, address: &Destination, request: &Request) -> Option<(Response, NodeId, Introducer)> {
         let asked = async {
             let mut stream = self.me.endpoint().open(address.clone(), StreamKind::Control).await.ok()?;
             stream.send(request).await.ok()?;
             let response = stream.recv().await.ok()?;
-            Some((response, stream.peer().clone(), stream.introducer()))
+            Some((response, stream.peer().clone(), stream.introducer()?))
         };
         timeout(RESPONSE_TIMEOUT, asked).await.ok()?
     }
@@ -229,13 +229,13 @@ impl SharedAccess {
             return false;
         };
         let is_confirmed = expected.iter().all(|name| list.has_name(name));
-        self.merge_revocations(list.into_inner(), key.as_ref()).await;
+        self.merge_revocations(list.into_inner(), &key).await;
         is_confirmed
     }
 
-    async fn merge_revocations(&self, theirs: RevocationList, key: Option<&Introducer>) {
-        let Some(key) = key.cloned() else { return };
-        if let Err(error) = self.revocations.change(move |list| list.merge(theirs, &key.into())).await {
+    async fn merge_revocations(&self, theirs: RevocationList, key: &Introducer) {
+        let via = key.clone().into();
+        if let Err(error) = self.revocations.change(move |list| list.merge(theirs, &via)).await {
             warn!(%error, "revocations from another peer are in effect, but could not be written to disk");
         }
         self.drop_revoked_tokens().await;
@@ -249,7 +249,7 @@ impl SharedAccess {
         let Some((Response::AccessShared { tokens, records }, sender, key)) = self.ask(address, &question).await else {
             return Exchanged::NoResponse;
         };
-        self.merge_tokens((*tokens).clone(), &sender, key.as_ref()).await;
+        self.merge_tokens((*tokens).clone(), &sender, &key).await;
         self.outdated_until.send_replace(None);
         // To prevent forgery, accept a live peer's audit entries only from that peer itself. Entries relayed by another peer are
         // accepted only if their author is down, unknown or unreachable from here.
@@ -276,8 +276,7 @@ impl SharedAccess {
         Exchanged::Everything
     }
 
-    async fn merge_tokens(&self, theirs: TokenTable, sender: &NodeId, key: Option<&Introducer>) {
-        let Some(key) = key else { return };
+    async fn merge_tokens(&self, theirs: TokenTable, sender: &NodeId, key: &Introducer) {
         let now = self.me.wall_ms() / 1000;
         let via = key.clone().into();
         let merged = self
@@ -287,13 +286,8 @@ impl SharedAccess {
             Ok(arrived) => arrived,
             Err(error) => return warn!(%error, "cannot store tokens from another peer"),
         };
-        let origin = match key {
-            Introducer::Key(name) => format!("{sender} with the key of {name}"),
-            Introducer::Node(_) => format!("{sender} with the cluster key"),
-        };
-        let name = format!("peer {}", name_of(&self.me.roster().borrow(), sender));
-        self.audit_tokens(&Caller::user(&name, None, &origin), "receive", &arrived)
-            .await;
+        let caller = Caller::other_peer(sender, key, &self.me.roster().borrow());
+        self.audit_tokens(&caller, "receive", &arrived).await;
     }
 
     async fn audit_tokens(&self, caller: &Caller, action: &str, tokens: &[TokenRecord]) {

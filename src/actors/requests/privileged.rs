@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::access::{AuditEntry, Caller};
+use peer_cluster::access::{AuditEntry, Caller, Introducer};
 use peer_cluster::job_table::JobRecord;
-use peer_cluster::membership::member::name_of;
 use peer_replication::check::CheckPart;
 use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -66,20 +65,16 @@ pub(crate) fn audit_subject(request: &Request) -> Option<(&'static str, JobName)
     })
 }
 
-/// Writes another peer's request to the audit log. The entry names the key that signed the sender's certificate.
-pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job: JobName, refusal: Option<&Diagnostic>) {
-    let key = peer
-        .me()
-        .endpoint()
-        .revocations()
-        .key_names(&[sender.clone()].into())
-        .pop_first();
-    let key = key.map_or_else(|| "the cluster key".to_owned(), |name| format!("the key of {name}"));
-    let caller = Caller::user(
-        &format!("peer {}", name_of(&peer.view().roster, sender)),
-        None,
-        &format!("{sender} with {key}"),
-    );
+/// Writes another peer's request to the audit log. `key` is the key that authenticated the request's connection.
+pub(crate) async fn audit(
+    peer: &PeerHandle,
+    sender: &NodeId,
+    key: &Introducer,
+    action: &str,
+    job: JobName,
+    refusal: Option<&Diagnostic>,
+) {
+    let caller = Caller::other_peer(sender, key, &peer.view().roster);
     let entry = AuditEntry {
         at: peer.now_rfc3339(),
         peer: peer.name().to_owned(),

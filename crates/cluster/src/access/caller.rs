@@ -3,11 +3,12 @@
 //! The listeners build it from a connection's kernel credentials or from a token. The command layer checks it before each
 //! command.
 
-use peer_replication::ids::JobName;
+use peer_replication::ids::{JobName, NodeId};
 use peer_replication::text::JobPattern;
 
-use crate::access::provenance::Provenance;
+use crate::access::provenance::{Introducer, Provenance};
 use crate::access::role::Role;
+use crate::membership::member::{Member, name_of};
 
 /// The user or program that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,16 @@ impl Caller {
         Self::user("", None, origin)
     }
 
+    /// Creates a caller for another peer. `key` must have authenticated the connection on which the request arrived. A member can
+    /// claim any node ID, so the roster names only a peer that has the cluster key.
+    pub fn other_peer(node: &NodeId, key: &Introducer, roster: &[Member]) -> Self {
+        let (name, key) = match key {
+            Introducer::Key(name) => (name.to_string(), format!("the key of {name}")),
+            Introducer::Node(_) => (name_of(roster, node), "the cluster key".to_owned()),
+        };
+        Self::user(&format!("peer {name}"), None, &format!("{node} with {key}"))
+    }
+
     pub fn this_peer() -> Self {
         Self::user("peer", Some(Role::Admin), "")
     }
@@ -101,5 +112,21 @@ impl Caller {
             None => ", who has no role on this peer".to_owned(),
         };
         format!("{name} from {}{role}", self.origin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_peer_is_named_by_its_key() {
+        let describe = |key: &str| {
+            let key = Introducer::try_from(key.to_owned()).expect("an introducer");
+            let caller = Caller::other_peer(&NodeId("n1".into()), &key, &[]);
+            format!("{} from {}", caller.name(), caller.origin())
+        };
+        assert_eq!(describe("lost"), "peer lost from n1 with the key of lost");
+        assert_eq!(describe("node:n1"), "peer n1 from n1 with the cluster key");
     }
 }
