@@ -262,6 +262,26 @@ async fn peer_that_evicts_a_revocation_does_not_confirm_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "starts real peers"]
+async fn tokens_can_be_added_after_a_revoked_key_filled_the_table_with_removed_ones() {
+    let peers = peers_with_own_keys("tombstones");
+    let record = json!({ "is_removed": false, "name": "planted", "role": "admin", "author": "", "at": "" });
+    let flood = (0..1000).map(|number| (hex256(format!("peer_{number}").as_bytes()), record.clone()));
+    let request = Request::ShareAccess {
+        tokens: typed(Value::Object(flood.collect())),
+        seen: typed(json!({})),
+    };
+    let thief = thief(&peers.peer_key("lost"));
+    thief.request(address(&peers, "two"), &request).await.unwrap();
+    with_token(peers.peer("two"), "peer_0", &["token", "remove", "planted"]).unwrap();
+
+    peers.peer("one").json(&["node", "revoke", "lost", "--force"]).unwrap();
+    for name in ["one", "two"] {
+        peers.peer(name).json(&["token", "add", name, "--role", "viewer"]).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts real peers"]
 async fn request_under_the_node_id_of_another_peer_is_audited_under_its_own_key() {
     let peers = peers_with_own_keys("framed");
     let listed = peers.peer("one").json(&["members"]).unwrap();

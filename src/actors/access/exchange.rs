@@ -307,8 +307,8 @@ impl SharedAccess {
     /// Returns the hash of this peer's tokens, revocations and audit log positions.
     fn root_hash(&self) -> String {
         let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
-        let revoked = self.revocations.list().root_hash();
-        let all = format!("{}{seen}{revoked}", self.tokens.table().root_hash());
+        let revoked = self.revocations.list();
+        let all = format!("{}{seen}{}", self.tokens.table().root_hash(&revoked), revoked.root_hash());
         hex256(all.as_bytes())[..16].to_owned()
     }
 }

@@ -162,7 +162,7 @@ impl PeerCommand for TokenCommand {
                 };
                 let added = tokens.change(|table| {
                     table.prune_expired(now);
-                    table.add(&add.name, &token, new, &author, &at)
+                    table.add(&add.name, &token, new, &author, &at, &peer.access().revocations.list())
                 });
                 added.await.map_err(|error| refused(&add.name, error))?;
                 (add.name, Some(token))
@@ -199,10 +199,10 @@ fn refused(name: &Label, error: TokenChangeError) -> CommandError {
         ),
         TokenChangeError::Refused(TokenError::Absent) => ("no such token", "the name of a token", "see `peer token list`"),
         TokenChangeError::Refused(TokenError::Full) => (
-            "the cluster has reached its limit on token names; the names of removed tokens count toward the limit",
-            "fewer token names than the limit, unless you reuse the name of a removed token",
-            "reuse a name that `peer cluster audit` shows as removed. The name of a token created with \
-             `--ttl` is released one day after the token expires",
+            "the cluster has reached its limit on tokens; removed tokens count toward the limit",
+            "room for another token",
+            "if a compromised peer added the tokens, revoke it: peer node revoke NAME. A token created with `--ttl` stops \
+             counting one day after it expires",
         ),
     };
     let kind = match error {

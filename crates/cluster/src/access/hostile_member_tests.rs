@@ -1,6 +1,7 @@
 //! A member with a stolen key sends arbitrary access records. After the steps for a compromised machine in
-//! docs/operations/security.md, nothing that it sent grants access.
+//! docs/operations/security.md, nothing that it sent grants access or keeps the cluster from creating tokens.
 
+use itertools::Itertools;
 use peer_replication::text::{JobPattern, Label};
 use peer_schema::stable_hash::hex256;
 use proptest::prelude::*;
@@ -40,6 +41,8 @@ enum Step {
         with: usize,
         secret: usize,
     },
+    /// Removes every name except the administrator's, as the attacker can with a token, and as an operator may before revoking.
+    RemoveTokens,
     UndoWithToken(usize),
     FloodWithToken(usize),
     ExchangeWith(usize),
@@ -98,22 +101,30 @@ impl Peer {
             expires_at: None,
             via,
         };
-        self.tokens.add(&label(name), token, new, "", "").is_ok()
+        self.tokens.add(&label(name), token, new, "", "", &self.revoked).is_ok()
     }
 }
 
+fn known_revocations(peers: &[Peer]) -> Map<String, Value> {
+    let lists = peers.iter().map(|peer| decode::<Map<_, _>>(json!(peer.revoked)));
+    lists.flatten().collect()
+}
+
 fn exchange(peers: &mut [Peer], one: usize, other: usize) {
+    let before = known_revocations(peers);
     for (from, to) in [(one, other), (other, one)] {
         let theirs = peers[from].clone();
         peers[to].receive(theirs, HONEST[from]);
     }
+    let after = known_revocations(peers);
+    assert!(
+        after.keys().all(|id| before.contains_key(id)),
+        "honest peers multiplied a revocation"
+    );
 }
 
 fn run(peers: &mut [Peer], at: usize, step: Step, number: usize) {
-    let known: Map<String, Value> = peers
-        .iter()
-        .flat_map(|peer| decode::<Map<_, _>>(json!(peer.revoked)))
-        .collect();
+    let known = known_revocations(peers);
     let peer = &mut peers[at];
     match step {
         Step::SendToken {
@@ -142,6 +153,12 @@ fn run(peers: &mut [Peer], at: usize, step: Step, number: usize) {
         Step::CreateToken { with, secret: new } => {
             if let Some(via) = peer.log_in(&secret(with)) {
                 peer.create_token(&format!("made-{number}"), &secret(new), via);
+            }
+        }
+        Step::RemoveTokens => {
+            let names = peer.tokens.active().map(|(name, _)| label(name)).dedup().collect_vec();
+            for name in names.iter().filter(|name| name.as_str() != "admin") {
+                peer.tokens.remove(name, "", "").expect("the name is listed");
             }
         }
         Step::UndoWithToken(with) => {
@@ -191,11 +208,12 @@ fn step() -> impl Strategy<Value = Step> {
         json!({ "is_undone": is_undone, "name": name, "nodes": nodes, "arrival": arrival, "via": via, "undone_via": via })
     });
     prop_oneof![
-        6 => (0..SECRETS, token, select(vec![1, 1, 3, 3, 3, 1500]))
+        6 => (0..SECRETS, token, select(vec![1, 1, 3, 3, 1500, 1500]))
             .prop_map(|(secret, record, copies)| Step::SendToken { secret, record, copies }),
         4 => (entry, select(vec![None, Some(1), Some(400)])).prop_map(|(entry, copies)| Step::SendRevocation { entry, copies }),
         2 => claimed_provenance().prop_map(Step::SendLifted),
         3 => (0..SECRETS, 0..SECRETS).prop_map(|(with, secret)| Step::CreateToken { with, secret }),
+        4 => Just(Step::RemoveTokens),
         2 => (0..SECRETS).prop_map(Step::UndoWithToken),
         1 => (0..SECRETS).prop_map(Step::FloodWithToken),
         6 => (0..HONEST.len()).prop_map(Step::ExchangeWith),
@@ -244,12 +262,14 @@ proptest! {
             }
         }
 
+        prop_assert!(peers.iter().map(|peer| peer.tokens.root_hash(&peer.revoked)).all_equal());
         for peer in &mut peers {
             prop_assert!(peer.revoked.has_name(STOLEN) && peer.revoked.has_name(EARLIER));
             prop_assert!(peer.tokens.active().all(|(name, _)| name == "admin"));
             prop_assert!(peer.create_token("next", "peer_next", Provenance::default()), "the table has room again");
-            let bytes = json!(peer.revoked).to_string().len();
-            prop_assert!(bytes < MESSAGE_BYTES_MAX);
+            for message in [json!(peer.revoked), json!(peer.tokens)] {
+                prop_assert!(message.to_string().len() < MESSAGE_BYTES_MAX);
+            }
         }
     }
 }

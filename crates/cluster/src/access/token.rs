@@ -3,6 +3,9 @@
 //! Stored and exchanged by `actors::access`. Only a token's digest is stored, and the digest does not reveal the token's 256
 //! random bits. A removed token's record stays as a tombstone, so that another peer's copy of the table cannot bring the token
 //! back. A token is dropped when one of the keys that introduced it is revoked (docs/decisions/access.md).
+//!
+//! A tombstone keeps its token's provenance. Once that has a revoked key, the tombstone counts toward no limit and is kept only
+//! while there is room. It may be one of a flood, or the only record that an honest token was removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,7 +149,15 @@ impl TokenTable {
     ///
     /// # Errors
     /// [`TokenError::Exists`] or [`TokenError::Full`].
-    pub fn add(&mut self, name: &Label, token: &str, new: NewToken, author: &str, at: &str) -> Result<(), TokenError> {
+    pub fn add(
+        &mut self,
+        name: &Label,
+        token: &str,
+        new: NewToken,
+        author: &str,
+        at: &str,
+        revoked: &RevocationList,
+    ) -> Result<(), TokenError> {
         if self.active().any(|(known, _)| known == name.as_str()) {
             return Err(TokenError::Exists);
         }
@@ -160,10 +171,11 @@ impl TokenTable {
             at: at.to_owned().into(),
             via: new.via,
         };
-        if self.0.len() >= TOKENS_MAX || record.bytes() > self.room() {
+        if self.untainted(revoked).count() >= TOKENS_MAX || record.bytes() > self.room(revoked) {
             return Err(TokenError::Full);
         }
         self.0.insert(digest_of(token), record);
+        self.evict_tainted(revoked);
         Ok(())
     }
 
@@ -179,23 +191,19 @@ impl TokenTable {
             .filter(|record| record.name == *name && !record.is_removed)
         {
             record.mark_removed(author.to_owned().into(), at.to_owned().into());
-            // The tombstone must outlast a revocation of the peer that introduced the token.
-            record.via = Provenance::default();
             outcome = Ok(());
         }
         outcome
     }
 
-    /// Drops the records that revoked peers introduced, and returns the tokens among them that were not removed yet.
+    /// Drops the tokens that revoked peers introduced, and returns them.
     ///
-    /// No tombstone is left. It would take up the room that a hostile member has filled, and a token that the revoked peer only
-    /// relayed can be received again from another peer.
+    /// No tombstone is left, so a token that the revoked peer only relayed can be received again from another peer.
     pub fn drop_revoked(&mut self, revoked: &RevocationList) -> Vec<TokenRecord> {
-        let dropped = self.0.extract_if(.., |_, record| revoked.taints(&record.via));
-        dropped
-            .map(|(_, record)| record)
-            .filter(|record| !record.is_removed)
-            .collect()
+        let dropped = self
+            .0
+            .extract_if(.., |_, record| !record.is_removed && revoked.taints(&record.via));
+        dropped.map(|(_, record)| record).collect()
     }
 
     /// Drops the records of tokens that expired long before `now`, whether removed or not. Returns whether any were dropped.
@@ -210,17 +218,21 @@ impl TokenTable {
     pub fn merge(&mut self, mut theirs: Self, sender: &Provenance, revoked: &RevocationList, now: u64) -> Vec<TokenRecord> {
         self.prune_expired(now);
         theirs.prune_expired(now);
-        let mut room = self.room();
+        let mut room = self.room(revoked);
         let mut arrived = Vec::new();
         for (digest, record) in theirs.0 {
-            if let Some(mine) = self.0.get_mut(&digest) {
+            if let Some(mine) = self.0.get_mut(&digest).filter(|mine| !revoked.taints(&mine.via)) {
                 // For a token that is already known, accept only a removal. Keep the local name and expiry, so that the other
                 // peer cannot hide the token under another name or have its tombstone dropped early.
                 if record.is_removed && (!mine.is_removed || (&mine.author, &mine.at) < (&record.author, &record.at)) {
                     mine.mark_removed(record.author, record.at);
                 }
             } else if let Some(via) = record.via.followed_by(sender).filter(|via| !revoked.taints(via)) {
-                let record = TokenRecord { via, ..record };
+                let mut record = TokenRecord { via, ..record };
+                // This copy replaces one that came through a revoked peer, but does not undo its removal.
+                if let Some(tombstone) = self.0.get(&digest).filter(|mine| mine.is_removed) {
+                    record.mark_removed(tombstone.author.clone(), tombstone.at.clone());
+                }
                 let Some(left) = room.checked_sub(record.bytes()) else {
                     continue;
                 };
@@ -231,6 +243,7 @@ impl TokenTable {
                 self.0.insert(digest, record);
             }
         }
+        self.evict_tainted(revoked);
         arrived
     }
 
@@ -258,9 +271,10 @@ impl TokenTable {
         now: u64,
     ) -> Result<BTreeSet<String>, TokenError> {
         let mut lost = saved.clone();
+        let names: BTreeSet<&Label> = self.untainted(revoked).map(|(_, known)| &known.name).collect();
         lost.0
-            .retain(|digest, saved| !self.0.contains_key(digest) && self.0.values().all(|known| known.name != saved.name));
-        if self.0.len() + lost.0.len() > TOKENS_MAX {
+            .retain(|digest, saved| !self.0.contains_key(digest) && !names.contains(&saved.name) && !revoked.taints(&saved.via));
+        if self.untainted(revoked).count() + lost.0.len() > TOKENS_MAX {
             return Err(TokenError::Full);
         }
         let restored = self.merge(lost, caller, revoked, now);
@@ -274,16 +288,33 @@ impl TokenTable {
     }
 
     /// Returns a digest that is equal on all peers that have the same records, however the records reached them.
-    pub fn root_hash(&self) -> String {
+    pub fn root_hash(&self, revoked: &RevocationList) -> String {
         let shared = self
-            .0
-            .iter()
+            .untainted(revoked)
             .map(|(digest, record)| (digest, record.is_removed, &record.author, &record.at));
         hex256(&serde_json::to_vec(&shared.collect_vec()).expect("texts and flags serialize"))
     }
 
-    fn room(&self) -> usize {
-        TABLE_BYTES_MAX.saturating_sub(self.0.values().map(TokenRecord::bytes).sum())
+    /// The records that have not passed through a revoked peer. Other peers accept no others.
+    fn untainted(&self, revoked: &RevocationList) -> impl Iterator<Item = (&Label, &TokenRecord)> {
+        self.0.iter().filter(|(_, record)| !revoked.taints(&record.via))
+    }
+
+    /// Returns the bytes that are free, or that `evict_tainted` can free.
+    fn room(&self, revoked: &RevocationList) -> usize {
+        TABLE_BYTES_MAX.saturating_sub(self.untainted(revoked).map(|(_, record)| record.bytes()).sum())
+    }
+
+    /// Drops records that came through revoked peers until the table fits in a message.
+    fn evict_tainted(&mut self, revoked: &RevocationList) {
+        let mut bytes: usize = self.0.values().map(TokenRecord::bytes).sum();
+        self.0.retain(|_, record| {
+            let is_evicted = bytes > TABLE_BYTES_MAX && revoked.taints(&record.via);
+            if is_evicted {
+                bytes -= record.bytes();
+            }
+            !is_evicted
+        });
     }
 }
 
@@ -311,6 +342,10 @@ mod tests {
         Label::parse(text).expect("a label")
     }
 
+    fn add(table: &mut TokenTable, name: &str, token: &str, role: Role) -> Result<(), TokenError> {
+        table.add(&label(name), token, new(role), "anna", "t", &RevocationList::default())
+    }
+
     fn find<'a>(table: &'a TokenTable, token: &str, now: u64) -> Result<&'a TokenRecord, TokenRefusal> {
         table.find(token, &RevocationList::default(), now)
     }
@@ -329,9 +364,7 @@ mod tests {
     #[test]
     fn token_that_a_revoked_peer_only_relayed_returns_from_its_creator() {
         let mut creator = TokenTable::default();
-        creator
-            .add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
-            .expect("is new");
+        add(&mut creator, "ci", "peer_1", Role::Admin).expect("is new");
         let mut revoked = RevocationList::default();
         let mut joined = TokenTable::default();
         joined.merge(creator.clone(), &key("lost"), &revoked, 0);
@@ -339,20 +372,73 @@ mod tests {
         assert_eq!(joined.drop_revoked(&revoked).len(), 1);
         joined.merge(creator.clone(), &key("creator"), &revoked, 0);
         assert!(joined.find("peer_1", &revoked, 0).is_ok());
-        assert_eq!(joined.root_hash(), creator.root_hash());
+        assert_eq!(joined.root_hash(&revoked), creator.root_hash(&revoked));
+    }
+
+    fn revocation_of(name: &str) -> RevocationList {
+        let mut revoked = RevocationList::default();
+        revoked.revoke("id", label(name), &[], &Provenance::default());
+        revoked
+    }
+
+    #[test]
+    fn removed_tokens_of_a_revoked_peer_leave_room_for_new_ones() {
+        let mut honest = TokenTable::default();
+        add(&mut honest, "ci", "peer_1", Role::Admin).expect("is new");
+        let record = honest.0.values().next().expect("was added");
+        let flood = (0..2 * TOKENS_MAX).map(|number| {
+            let name = label("planted");
+            (digest_of(&number.to_string()), TokenRecord { name, ..record.clone() })
+        });
+        let mut table = TokenTable::default();
+        table.merge(TokenTable(flood.collect()), &key("lost"), &RevocationList::default(), 0);
+        table.remove(&label("planted"), "anna", "t").expect("was there");
+        let revoked = revocation_of("lost");
+        table.drop_revoked(&revoked);
+
+        let mut adding = table.clone();
+        assert_eq!(
+            adding.add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t", &revoked),
+            Ok(())
+        );
+        let mut merging = table.clone();
+        merging.merge(honest.clone(), &key("honest"), &revoked, 0);
+        let mut restoring = table;
+        restoring
+            .restore(&honest, &Provenance::default(), &revoked, 0)
+            .expect("has room");
+        for table in [adding, merging, restoring] {
+            assert!(table.find("peer_1", &revoked, 0).is_ok());
+            assert!(table.0.values().map(TokenRecord::bytes).sum::<usize>() <= TABLE_BYTES_MAX);
+            assert_eq!(table.root_hash(&revoked), honest.root_hash(&revoked));
+        }
+    }
+
+    #[test]
+    fn removal_outlasts_the_revocation_of_the_peer_that_relayed_the_token() {
+        let mut away = TokenTable::default();
+        add(&mut away, "ci", "peer_1", Role::Admin).expect("is new");
+        let mut here = TokenTable::default();
+        here.merge(away.clone(), &key("lost"), &RevocationList::default(), 0);
+        here.remove(&label("ci"), "ben", "u").expect("was there");
+        let revoked = revocation_of("lost");
+        here.drop_revoked(&revoked);
+        let stale = away.clone();
+        away.merge(here.clone(), &key("here"), &revoked, 0);
+        here.merge(stale, &key("away"), &revoked, 0);
+        assert_eq!(here.active().chain(away.active()).count(), 0);
+        assert_eq!(here.root_hash(&revoked), away.root_hash(&revoked));
     }
 
     #[test]
     fn token_is_valid_until_it_expires_or_is_removed() {
         let mut table = TokenTable::default();
-        table
-            .add(&label("ci"), "peer_1", new(Role::Operator), "anna", "t")
-            .expect("is new");
+        add(&mut table, "ci", "peer_1", Role::Operator).expect("is new");
         let record = find(&table, "peer_1", 99).expect("is valid");
         assert_eq!((record.name(), record.role), ("ci", Role::Operator));
         assert_eq!(find(&table, "peer_2", 99), Err(TokenRefusal::Unknown));
         assert_eq!(find(&table, "peer_1", 100), Err(TokenRefusal::Expired { name: "ci".into() }));
-        let again = table.add(&label("ci"), "peer_2", new(Role::Viewer), "anna", "t");
+        let again = add(&mut table, "ci", "peer_2", Role::Viewer);
         assert_eq!(again, Err(TokenError::Exists));
         table.remove(&label("ci"), "anna", "t").expect("was there");
         assert_eq!(find(&table, "peer_1", 0), Err(TokenRefusal::Unknown));
@@ -363,8 +449,7 @@ mod tests {
     #[test]
     fn removal_wins_every_merge() {
         let mut here = TokenTable::default();
-        here.add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
-            .expect("is new");
+        add(&mut here, "ci", "peer_1", Role::Admin).expect("is new");
         let mut forged = here.clone();
         forged
             .0
@@ -380,14 +465,12 @@ mod tests {
     #[test]
     fn stale_peer_cannot_resurrect_removed_token() {
         let mut here = TokenTable::default();
-        here.add(&label("ci"), "peer_1", new(Role::Admin), "anna", "t")
-            .expect("is new");
+        add(&mut here, "ci", "peer_1", Role::Admin).expect("is new");
         let away = here.clone();
         here.remove(&label("ci"), "anna", "t").expect("was there");
         assert!(!merge(&mut here, away, 0));
         assert_eq!(here.active().count(), 0);
-        here.add(&label("ci"), "peer_2", new(Role::Admin), "anna", "t")
-            .expect("the name is free");
+        add(&mut here, "ci", "peer_2", Role::Admin).expect("the name is free");
         assert!(find(&here, "peer_2", 0).is_ok());
     }
 
@@ -396,7 +479,7 @@ mod tests {
         let mut here = TokenTable::default();
         let mut away = TokenTable::default();
         for (name, token) in [("deploy-1", "peer_1"), ("deploy-2", "peer_2")] {
-            here.add(&label(name), token, new(Role::Viewer), "anna", "t").expect("is new");
+            add(&mut here, name, token, Role::Viewer).expect("is new");
         }
         merge(&mut away, here.clone(), 0);
         here.remove(&label("deploy-2"), "anna", "t").expect("was there");
@@ -419,7 +502,7 @@ mod tests {
             let _ = if *is_removal {
                 table.remove(&label(&name), "a", &text)
             } else {
-                table.add(&label(&name), &format!("{name}-{text}"), new(Role::Viewer), "a", &text)
+                add(&mut table, &name, &format!("{name}-{text}"), Role::Viewer)
             };
         }
         table
@@ -434,7 +517,7 @@ mod tests {
                 for at in order {
                     merge(&mut all, tables[at].clone(), 0);
                 }
-                all.root_hash()
+                all.root_hash(&RevocationList::default())
             };
             prop_assert_eq!(joined([0, 1, 2, 0]), joined([2, 0, 1, 1]));
         }
