@@ -85,10 +85,12 @@ export function recommendedAction(job) {
 /** The ways to make the target the primary: a switch while the job streams, and a promotion when it has lost its source. */
 export function cutoverActions(job, { caller }) {
   const { name, situation, detail } = job;
-  if (caller.role !== 'admin' || !detail || detail.sink.endpoint?.includes('Kafka')) return [];
+  if (caller.role !== 'admin' || !detail?.position || detail.sink.endpoint?.includes('Kafka')) return [];
   const check = (verb) => ({ path: step(verb, name).path, body: JSON.stringify({ check: true }) });
   const isPromotionAdvised = detail.problem?.action?.steps?.some(({ verb }) => verb === 'promote');
-  const mayLackSource = ['stuck', 'unplaced', 'failed'].includes(situation) && detail.position.applied;
+  const server = detail.problem?.server;
+  const isCutOff = ['stuck', 'unplaced'].includes(situation) && server !== detail.sink.endpoint;
+  const mayLackSource = detail.position.applied && (isCutOff || (situation === 'failed' && server === detail.source.endpoint));
   const mayBeSwitched = ['streaming', 'late'].includes(situation) && [undefined, 'refused', 'aborted'].includes(detail.switch);
   // A promotion needs the target administrator's login, which no peer has. Its step has no path, so the page only shows the command.
   const promote = { key: 'promote', name, isUnaudited: true, check: check('promotion'), steps: [{ command: `peer promote ${name}` }] };

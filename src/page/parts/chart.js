@@ -36,6 +36,8 @@ export function chart({ title, values, scale, series: { now_ms, step_ms }, perio
   const y = (value) => HEIGHT * (1 - value / top);
   const timeAt = (at) => now_ms - (values.length - 1 - at) * step_ms;
   const shown = values[values.length - 1 - Math.round((now_ms - (cursor ?? now_ms)) / step_ms)];
+  // The newest point of a day is a peak, which must not pass for the current value.
+  const readout = cursor || period === 'hour' ? scale.format(shown) : nothing;
   const move = (time) => {
     cursor = time && Math.min(Math.max(time, now_ms - span), now_ms);
     draw();
@@ -47,7 +49,7 @@ export function chart({ title, values, scale, series: { now_ms, step_ms }, perio
   const onKey = ({ key }) => move((cursor ?? now_ms) + ({ ArrowLeft: -1, ArrowRight: 1 }[key] ?? 0) * (span / 60));
   const label = say(`chart.label.${period}`, { title, peak: scale.format(Math.max(...values)) });
   return html`<figure class="chart ${tone}">
-    <figcaption><h2>${title}</h2><span>${cursor ? timeOfDay(cursor) : nothing} <b>${scale.format(shown)}</b></span></figcaption>
+    <figcaption><h2>${title}</h2><span>${cursor ? timeOfDay(cursor) : nothing} <b>${readout}</b></span></figcaption>
     <svg height=${HEIGHT} tabindex="0" role="img" aria-label=${label}
       @pointermove=${onPointer} @keydown=${onKey} @pointerleave=${() => move(null)} @blur=${() => (cursor = null)}>
       ${[0, top / 2, top].map((value) => gridLine(y(value), value ? scale.format(value) : 0))}

@@ -122,6 +122,7 @@ fn dropped_table_is_repaired_with_the_recommended_button(standby: &Standby, brow
     standby.sites.on_site(NEW, &["DROP TABLE {}.orders"]);
     standby.sites.on_source(&["INSERT INTO {}.orders (item) VALUES ('d')"]);
     shows_table(browser, "orders failed");
+    assert!(!browser.shows("Resynchronize").contains("Promote"));
     browser.inspect_layout("job-failed");
     browser.press("Resynchronize");
     browser.shows(&standby.sites.expand("peer resync shop --table {}.orders --yes"));
