@@ -4,6 +4,7 @@
 // An action with a `check` sends that request first, and can be confirmed only if it finds no fault.
 
 import { shellLine } from './format.js';
+import { say } from './words.js';
 
 export const mayOperate = ({ caller }) => caller.role !== 'viewer';
 export const maySwitchGroup = (page) => mayOperate(page) && !page.caller.jobs;
@@ -72,14 +73,17 @@ function parseResync(job, options) {
  * or restart the job.
  */
 export function recommendedAction(job) {
-  const { action, fix } = job.detail?.problem ?? {};
+  const action = job.detail?.problem?.action;
   const [first, ...others] = [...(action?.steps ?? []), ...(action?.continuation ?? [])];
   const onlyLifts = others.every(({ kind, verb, options }) => kind === 'job' && ['resume', 'restart'].includes(verb) && !options.length);
   if (first?.kind !== 'job' || !onlyLifts || job.is_retired) return undefined;
-  const lead = first.verb === 'resync' ? parseResync(job, first.options) : first.verb === 'verify' && !first.options.length && verifyAction(job);
-  // Only the first step can name the holds that the dialog was opened for, because it changes them.
-  const steps = lead && [...lead.steps, ...others.map(({ verb }) => step(verb, job.name))];
-  return lead ? { ...lead, steps, isPrimary: true, notes: lead.isFinal ? [fix] : [] } : undefined;
+  const isVerify = first.verb === 'verify' && !first.options.length;
+  const lead = first.verb === 'resync' ? parseResync(job, first.options) : isVerify && verifyAction(job);
+  if (!lead) return undefined;
+  // The later steps cannot name the holds that the dialog was opened for, because the first step changes them.
+  const steps = [...lead.steps, ...others.map(({ verb }) => step(verb, job.name))];
+  const notes = isVerify ? [] : [action.instruction && say('ask.first', action), action.effect, action.note].filter(Boolean);
+  return { ...lead, steps, notes, isPrimary: true };
 }
 
 /** The ways to make the target the primary: a switch while the job streams, and a promotion when it has lost its source. */

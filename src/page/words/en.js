@@ -308,6 +308,7 @@ export default {
 
   'ask.reason': 'Reason, for the list of changes',
   'ask.type': 'This cannot be undone. Type {name} to confirm.',
+  'ask.first': 'Before you confirm, {instruction}.',
   'ask.same': 'Equivalent command:',
   'ask.cancel': 'Cancel',
   'ask.done': 'The peer has accepted the change.',

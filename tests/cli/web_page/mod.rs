@@ -125,7 +125,7 @@ fn every_view_fits_a_phone_in_chinese(cluster: &TestCluster, browser: &mut Brows
     for (view, text) in [
         ("#/", "1 个任务中有 1 个需要处理"),
         ("#/jobs", "延迟（近一小时）"),
-        ("#/peers", "迁出任务"),
+        ("#/peers", "迁出子任务"),
         ("#/databases", "还没有数据库组"),
         ("#/changes", "提交了 page"),
         ("#/submit", "检查并生成计划"),
