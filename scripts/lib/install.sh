@@ -56,19 +56,25 @@ need_conda() (
     : >"$prefix/complete"
 )
 
+# need_wheel PACKAGE VERSION: unpacks a PyPI package, without its dependencies, into TOOL_CACHE/PACKAGE-VERSION.
+need_wheel() (
+    local destination=$TOOL_CACHE/$1-$2
+    [[ ! -d $destination ]] || exit 0
+    mkdir -p "$TOOL_CACHE" && exec 5>"$TOOL_CACHE/pip.lock" && flock 5
+    [[ ! -d $destination ]] || exit 0
+    python3 -m pip --version >/dev/null 2>&1 || need_packages python3-pip || exit
+    say "Downloading $1 $2 from PyPI into $destination"
+    rm -rf "$destination.new"
+    PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-deps \
+        --only-binary :all: --target "$destination.new" "$1==$2" >&2 || exit
+    mv -T "$destination.new" "$destination"
+)
+
 # Rattler is the conda project's installer library. It needs Python 3.10 or later.
 install_with_rattler() {
     local version=0.30.0
-    local library=$TOOL_CACHE/py-rattler-$version
-    if [[ ! -d $library ]]; then
-        python3 -m pip --version >/dev/null 2>&1 || need_packages python3-pip || return
-        say "Downloading py-rattler $version, an installer for conda-forge, from PyPI into $library"
-        rm -rf "$library.new"
-        PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-deps \
-            --only-binary :all: --target "$library.new" "py-rattler==$version" >&2 || return
-        mv -T "$library.new" "$library"
-    fi
-    PYTHONPATH=$library RATTLER_CACHE_DIR=$TOOL_CACHE/downloads python3 "$SCRIPTS/lib/conda-install.py" "$@"
+    need_wheel py-rattler $version || return
+    PYTHONPATH=$TOOL_CACHE/py-rattler-$version RATTLER_CACHE_DIR=$TOOL_CACHE/downloads python3 "$SCRIPTS/lib/conda-install.py" "$@"
 }
 
 # need_program PACKAGE VERSION: puts the programs of a conda-forge package on PATH.
@@ -91,3 +97,9 @@ need_unpacked() (
 )
 
 need_nextest() { need_program cargo-nextest 0.9.132; }
+
+need_rumdl() {
+    local version=0.3.5
+    need_wheel rumdl $version
+    PATH=$TOOL_CACHE/rumdl-$version/bin:$PATH
+}
