@@ -46,12 +46,7 @@ fn every_getting_started_page_is_tested_or_exempt() {
 }
 
 #[test]
-fn chinese_readme_has_only_commands_of_the_english_pages() {
-    let readme = Page::open("README.md");
-    let mut english = vec![readme.inline("peer status")];
-    english.extend(readme.into_steps());
-    english.extend(Page::open("docs/guides/tutorials.md").into_steps());
-    for step in Page::open("README.zh-CN.md").into_steps() {
-        assert!(english.iter().any(|other| other.text == step.text), "no test runs {step}");
-    }
+fn chinese_readme_has_the_commands_of_the_english_one() {
+    let commands = |path| -> Vec<String> { Page::open(path).into_steps().into_iter().map(|step| step.text).collect() };
+    assert_eq!(commands("README.zh-CN.md"), commands("README.md"));
 }

@@ -21,7 +21,6 @@ impl fmt::Display for Step {
 /// Fails the test if it is dropped while steps remain.
 pub struct Page {
     path: String,
-    text: String,
     steps: VecDeque<Step>,
 }
 
@@ -43,7 +42,6 @@ impl Page {
         let text = &page[start..end.map_or(page.len(), offset)];
         Self {
             path: path.to_owned(),
-            text: text.to_owned(),
             steps: parse_steps(path, page[..start].lines().count() + 1, text),
         }
     }
@@ -62,16 +60,6 @@ impl Page {
 
     pub fn skip(&mut self, prefix: &str, reason: &str) {
         eprintln!("skipped {}: {reason}", self.step(prefix));
-    }
-
-    /// Returns the first code span of the prose that begins with `prefix`.
-    pub fn inline(&self, prefix: &str) -> Step {
-        let mut spans = self.text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
-        Step {
-            text: spans.find(|span| span.starts_with(prefix)).expect(prefix).to_owned(),
-            output: String::new(),
-            location: self.path.clone(),
-        }
     }
 
     pub fn into_steps(mut self) -> VecDeque<Step> {

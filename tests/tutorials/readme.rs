@@ -33,15 +33,15 @@ fn copy_schema_and_server(page: &mut Page, source: Server, target: Server) -> Ma
 fn readme_copies_a_schema_and_runs_a_first_job() {
     let mut page = Page::open("README.md");
     let (source, target) = start_pair();
+    page.skip("cargo install", "builds the program under test");
     copy_schema_and_server(&mut page, source, target);
     page.skip("shanghai", "a diagram");
-    page.skip("scripts/demo", "builds the program; CI runs it as a separate step");
-    page.skip("scripts/test", "runs the test suite itself");
 
-    let mut shanghai = Machine::new("sh-1", &[("172.100.9.1", source), ("172.100.9.2", target)]);
+    let mut shanghai = Machine::new("sh-1", &[("db1", source), ("db2", target)]);
     let mut beijing = Machine::new("bj-1", &[]);
-    shanghai.run(&page.step("peer keygen"));
-    shanghai.copy_to(&beijing, "cluster.key");
+    shanghai.run(&page.step("peer keygen --out"));
+    shanghai.run(&page.step("peer keygen --peer"));
+    shanghai.copy_to(&beijing, "bj-1.key");
     let seed = shanghai.start_peer(&page.step("peer start").text, "data");
     beijing.substitute("sh-1.example:7420", &seed);
     beijing.start_peer(&page.step("peer join").text, "data");
@@ -53,7 +53,11 @@ fn readme_copies_a_schema_and_runs_a_first_job() {
     beijing.run(&page.step("peer grants"));
     shanghai.run(&page.step("peer submit"));
     assert_replicates(source, target);
-    shanghai.run(&page.inline("peer status"));
+    beijing.run(&page.step("peer status"));
+    shanghai.run(&page.step("peer verify"));
+
+    page.skip("scripts/demo", "builds the program; CI runs it as a separate step");
+    page.skip("scripts/test", "runs the test suite itself");
 }
 
 #[test]
