@@ -6,7 +6,7 @@
 //! the cluster's jobs. Anyone who has the file can impersonate any peer.
 //!
 //! A *peer key* is a file for one machine. Instead of each CA's private key, it has an intermediate CA that carries the peer's
-//! name. Revoking that name invalidates every certificate that the machine can issue (docs/decisions/access.md).
+//! name. Revoking that name invalidates every certificate that the machine can issue (docs/decisions/0021-access-control.md).
 
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};

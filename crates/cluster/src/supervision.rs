@@ -1,6 +1,6 @@
 //! The restart policy for the long-lived components of a peer, and when the peer is ready.
 //!
-//! `actors::supervisor` applies the policy, and `/v1/ready` reports the result. The reasons are in docs/decisions/supervision.md.
+//! `actors::supervisor` applies the policy, and `/v1/ready` reports the result (docs/decisions/0022-supervision.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

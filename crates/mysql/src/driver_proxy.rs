@@ -4,8 +4,8 @@
 //! The driver sends the actual password to any server that asks for it, and has no option to prevent that. The driver is
 //! therefore pointed at a local socket that only this process can use. `login` authenticates with the real server, and from then
 //! on bytes are forwarded unchanged in both directions. The driver gets the server's own greeting and the server gets the
-//! driver's own capabilities, so both agree on the protocol. `session` uses this for every connection (see
-//! docs/decisions/secrets.md for the overhead).
+//! driver's own capabilities, so both agree on the protocol. `session` uses this for every connection
+//! (docs/decisions/0020-secrets.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Carries QUIC packets through TCP connections, called tunnels, where UDP is blocked (docs/decisions/quic-over-tcp.md).
+//! Carries QUIC packets through TCP connections, called tunnels, where UDP is blocked (docs/decisions/0026-quic-over-tcp.md).
 //!
 //! QUIC sees a single socket, and treats a change between UDP and a tunnel like a new port at a NAT gateway. Connections and
 //! their streams therefore survive the change.

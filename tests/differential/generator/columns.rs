@@ -8,7 +8,7 @@ use crate::support::servers::Dialect;
 impl Generator<'_, '_> {
     /// A short text for a default, a label or an expression.
     pub(super) fn word(&mut self) -> &'static str {
-        // MySQL 5.7 and MariaDB print an emoji in a definition as `?` (docs/reference/servers.md).
+        // MySQL 5.7 and MariaDB print an emoji in a definition as `?` (docs/reference/limits.md).
         self.word_with(self.source == self.target)
     }
 
@@ -67,7 +67,7 @@ impl Generator<'_, '_> {
             "int" | "bigint" if self.chance(50) => format!("BIGINT AS ({base} * 2 + 1) {storage}"),
             "int" | "bigint" => format!("VARCHAR(9) AS (IF({base} % 2 = 0, '{}', '-')) {storage}", self.word()),
             "varchar" => format!("VARCHAR(90) AS (CONCAT({base}, '{}')) {storage}", self.word()),
-            // MariaDB does not always log the values from which a job learns the time zone (docs/reference/servers.md).
+            // MariaDB does not always log the values from which a job learns the time zone (docs/reference/limits.md).
             "timestamp" if self.source != Dialect::MariaDb => format!("DATE AS (DATE({base})) STORED"),
             "json" if self.source != Dialect::MySql57 && self.target_has(Capability::JsonValueFunction) && self.chance(40) => {
                 let path = if self.sometimes("json-boolean", 30) { "$.b" } else { "$.n" };

@@ -1,4 +1,4 @@
-//! Chooses the records to evict from a list that a member has flooded (docs/decisions/access.md).
+//! Chooses the records to evict from a list that a member has flooded (docs/decisions/0021-access-control.md).
 //!
 //! The most frequent introducer is not necessarily the attacker: an honest peer may have relayed the flood, or the attacker may have
 //! added its name. But among that peer's records, the attacker's key is again frequent. The choice is therefore narrowed by one

@@ -1,4 +1,4 @@
-//! The keys through which an access record reached this peer (docs/decisions/access.md).
+//! The keys through which an access record reached this peer (docs/decisions/0021-access-control.md).
 //!
 //! A peer that receives a record appends the key that authenticated the sender. A member can therefore add other names to a
 //! record's provenance, but cannot keep its own name out of it.

@@ -1,4 +1,4 @@
-//! The peers that a cluster has revoked (docs/decisions/access.md).
+//! The peers that a cluster has revoked (docs/decisions/0021-access-control.md).
 //!
 //! `actors::access` stores and exchanges the list, and `transport` refuses connections from revoked peers. The list is an
 //! observed-remove set: lifting a revocation does not undo a concurrent revocation made elsewhere. A revocation stays lifted only

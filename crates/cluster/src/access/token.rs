@@ -2,7 +2,7 @@
 //!
 //! Stored and exchanged by `actors::access`. Only a token's digest is stored, and the digest does not reveal the token's 256
 //! random bits. A removed token's record stays as a tombstone, so that another peer's copy of the table cannot bring the token
-//! back. A token is dropped when one of the keys that introduced it is revoked (docs/decisions/access.md).
+//! back. A token is dropped when one of the keys that introduced it is revoked (docs/decisions/0021-access-control.md).
 //!
 //! A tombstone keeps its token's provenance. Once that has a revoked key, the tombstone counts toward no limit and is kept only
 //! while there is room. It may be one of a flood, or the only record that an honest token was removed.
