@@ -33,6 +33,11 @@ pub(crate) fn read(job: &JobName, after_us: u64, count: usize) -> LogExcerpt {
     LOGS.lock().read(job, after_us, count)
 }
 
+/// Discards the lines of a purged job.
+pub(crate) fn remove(job: &JobName) {
+    LOGS.lock().remove(job);
+}
+
 pub(super) fn is_own(metadata: &Metadata<'_>) -> bool {
     metadata.target().starts_with("peer::") || metadata.target().starts_with("peer_")
 }

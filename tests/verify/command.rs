@@ -458,6 +458,8 @@ fn continuous_verify_shows_differences_in_status() {
                 .as_str()
                 .is_some_and(|row| row.ends_with(".a, row key id=2"))
     });
+    let tables = cluster.cli(&["status", "standing", "--tables"]);
+    assert_eq!(tables["tables"][0]["last_verdict"]["verdict"], "different", "{tables}");
     cluster.on_source(&["UPDATE {}.a SET v = 'newer' WHERE id = 2"]);
     status(&cluster, "it is equal again", &|seen| {
         seen["changed"]["differences"] == 0 && seen["changed"]["compared"] != 0

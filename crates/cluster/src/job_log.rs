@@ -104,6 +104,10 @@ impl JobLogs {
         }
     }
 
+    pub fn remove(&mut self, job: &JobName) {
+        self.bytes -= self.jobs.remove(job).map_or(0, |log| log.bytes);
+    }
+
     fn discard_oldest(&mut self, job: &JobName) {
         let Some(log) = self.jobs.get_mut(job) else { return };
         if let Some(line) = log.lines.pop_front() {

@@ -80,7 +80,10 @@ pub fn render_table_changes(samples: impl IntoIterator<Item = ([String; 3], u64)
         describe_counter!(TABLE_CHANGES.name, TABLE_CHANGES.help);
         for (values, count) in samples {
             let pairs = TABLE_CHANGES.labels.iter().zip(values);
-            let labels: Vec<_> = pairs.map(|(name, value)| Label::new(*name, value)).collect();
+            // The exporter leaves two backslashes as they are, which would give two tables the same label.
+            let labels: Vec<_> = pairs
+                .map(|(name, value)| Label::new(*name, value.replace('\\', "\\\\")))
+                .collect();
             counter!(TABLE_CHANGES.name, labels).absolute(count);
         }
     });
@@ -380,6 +383,15 @@ pub(crate) fn describe() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backslashes_in_table_names_are_escaped() {
+        let sample = |table: &str| (["j".to_owned(), table.to_owned(), "insert".to_owned()], 1);
+        let text = render_table_changes([r"q\", r"q\\", r#"q\""#].map(sample));
+        for label in [r#""q\\""#, r#""q\\\\""#, r#""q\\\"""#] {
+            assert!(text.contains(&format!("table={label},")), "{label}: {text}");
+        }
+    }
 
     #[test]
     fn metrics_follow_naming_rules_and_have_help() {

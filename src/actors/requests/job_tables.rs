@@ -55,6 +55,8 @@ pub(crate) fn local_tables(peer: &PeerHandle, job: &JobName, query: &TableQuery)
     let record = peer.record(job)?;
     let stats = peer.me().table_stats().get(&record.job_id())?;
     let phase = peer.view().summary(&record).phase;
+    let continuous = peer.me().verify_feeds().get(&record.job_id()).and_then(|feed| feed.report());
+    let has_differences = continuous.is_some_and(|report| report.differences() > 0);
     let findings = OpenFindings::of(&record).unwrap_or_default();
     let row = |(name, table): (TableName, ObservedTable)| {
         let source = name.to_string();
@@ -63,7 +65,7 @@ pub(crate) fn local_tables(peer: &PeerHandle, job: &JobName, query: &TableQuery)
             state: table_state(phase, table.copy).to_owned(),
             contract: table.kind,
             changes: table.changes,
-            last_verdict: findings.verdict_of(&source, table.verdict),
+            last_verdict: findings.verdict_of(&source, table.verdict, has_differences),
             is_incomplete: table.copy.is_some(),
             source,
         }

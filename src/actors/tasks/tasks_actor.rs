@@ -89,6 +89,7 @@ impl TasksState {
 
     fn stop_sink(&mut self, job: &JobName, reason: &str) {
         if self.sinks.get(job).is_some_and(LocalSink::stop) {
+            let reason = Some(reason).filter(|reason| !reason.is_empty());
             info!(job = %job, reason, "sink task was asked to stop");
         }
     }

@@ -244,6 +244,9 @@ impl ContinuousVerifier {
             let texts: Vec<String> = keys.iter().map(|key| key_text(table, key)).collect();
             comparison::compare_keys(&args, at, keys).await?;
             let named = found.borrow().tables[at].named.clone();
+            if let Some(stats) = self.peer.me().table_stats().get(&self.job).filter(|_| !named.is_empty()) {
+                stats.record_difference(&table.name, &self.peer.now_rfc3339());
+            }
             self.known.send_modify(|known| {
                 for text in texts {
                     known.differing.remove(&(table.name.clone(), text));
@@ -358,6 +361,7 @@ impl ContinuousVerifier {
         let mut note_differences = |report: &VerifyReport| {
             if std::mem::replace(&mut counted, report.differences()) < report.differences() {
                 self.differed_at.send_replace(Some(Instant::now()));
+                findings::record_verdicts(&self.peer, &self.job, report);
             }
         };
         let ended = loop {

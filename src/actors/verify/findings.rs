@@ -17,10 +17,15 @@ pub(super) fn current(peer: &PeerHandle, job: &JobId) -> OpenFindings {
 
 /// Returns false if the job table could not be written.
 pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport) -> bool {
+    record_verdicts(peer, job, report);
+    update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await
+}
+
+/// Updates the verdicts that `peer status JOB --tables` shows. The comparison need not have ended.
+pub(super) fn record_verdicts(peer: &PeerHandle, job: &JobId, report: &VerifyReport) {
     if let Some(stats) = peer.me().table_stats().get(job) {
         stats.record_verdicts(report, &peer.now_rfc3339());
     }
-    update(peer, job, |findings| findings.record(report, &peer.now_rfc3339())).await
 }
 
 /// Whether the job's sink has completed all copies and resyncs of `scope`; `None` if it does not run on this peer.

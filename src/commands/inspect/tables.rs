@@ -20,9 +20,6 @@ use crate::commands::text::{UNKNOWN, count, plural, table};
 use crate::commands::time_format::{since, span};
 use crate::commands::{PeerCommand, ResponseText};
 
-/// Maximum number of tables that `--all` lists.
-const TABLES_MAX: usize = 100_000;
-
 /// List a job's tables
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -61,10 +58,9 @@ impl PeerCommand for Tables {
             (false, false) => ask(TableRange::Notable).await?,
         };
         while self.all
-            && list.tables.len() < list.total.min(TABLES_MAX)
-            && let Some(last) = list.tables.last()
+            && let Some(range) = list.next_page()
         {
-            let page = ask(TableRange::After(last.source.clone())).await?;
+            let page = ask(range).await?;
             if page.tables.is_empty() {
                 break;
             }

@@ -38,15 +38,16 @@ impl OpenFindings {
     }
 
     /// Returns the verdict that stands for `table`, as `schema.table` on the source. `observed` is the last one that the sink's peer
-    /// has seen. A difference stands only while its finding is open.
-    pub fn verdict_of(&self, table: &str, observed: Option<DatedVerdict>) -> Option<DatedVerdict> {
+    /// has seen. A difference stands only while its finding is open, or while continuous verification `has_differences`.
+    pub fn verdict_of(&self, table: &str, observed: Option<DatedVerdict>, has_differences: bool) -> Option<DatedVerdict> {
         if let Some(finding) = self.tables.get(table) {
             return Some(DatedVerdict {
                 verdict: finding.verdict,
                 at: finding.found_at.clone(),
             });
         }
-        observed.filter(|observed| observed.verdict != Verdict::Different || self.tables.contains_key(ALL_TABLES))
+        let may_still_differ = has_differences || self.tables.contains_key(ALL_TABLES);
+        observed.filter(|observed| observed.verdict != Verdict::Different || may_still_differ)
     }
 
     /// Takes in a comparison that has ended at `now` (RFC 3339, UTC), even if it ended early.
@@ -143,7 +144,7 @@ mod tests {
     fn difference_of_a_table_stands_while_its_finding_is_open() {
         let verdict = |findings: &OpenFindings, table, observed: Option<Verdict>| {
             let observed = observed.map(|verdict| DatedVerdict { verdict, at: "1".into() });
-            findings.verdict_of(table, observed).map(|dated| dated.verdict)
+            findings.verdict_of(table, observed, false).map(|dated| dated.verdict)
         };
         let is_different = Some(Verdict::Different);
         assert_eq!(verdict(&different(1), "s.t0", Some(Verdict::Equal)), is_different);

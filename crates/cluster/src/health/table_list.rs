@@ -14,6 +14,8 @@ use crate::health::summary::JobPhase;
 pub const NOTABLE_MAX: usize = 100;
 /// Number of rows for `TableRange::After`. Even with the longest names, they fit in a message between peers.
 const PAGE_ROWS: usize = 500;
+/// Memory for the pages of one list, which is enough for about 30,000 tables.
+const LIST_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRow {
@@ -30,6 +32,14 @@ pub struct TableRow {
     pub last_verdict: Option<DatedVerdict>,
     /// Whether the target still lacks rows or indexes of the table.
     pub is_incomplete: bool,
+}
+
+impl TableRow {
+    /// Estimates the row's memory. Its texts come from another peer, and may be of any length.
+    fn bytes(&self) -> usize {
+        let verdict = self.last_verdict.as_ref().map_or(0, |last| last.at.len());
+        size_of::<Self>() + self.source.len() + self.target.len() + self.state.len() + verdict
+    }
 }
 
 /// Returns the step of the table's copy while the job is running one, and otherwise what the job does with the table.
@@ -101,6 +111,13 @@ impl TableList {
         }
         Self { since_ms, total, tables }
     }
+
+    /// Returns the range of the next page; `None` if the list is complete, or as large as a list may be.
+    pub fn next_page(&self) -> Option<TableRange> {
+        let has_room = self.tables.iter().map(TableRow::bytes).sum::<usize>() < LIST_BYTES_MAX;
+        let last = self.tables.last().filter(|_| has_room && self.tables.len() < self.total)?;
+        Some(TableRange::After(last.source.clone()))
+    }
 }
 
 #[cfg(test)]
@@ -147,17 +164,21 @@ mod tests {
     #[test]
     fn pages_cover_every_table_once_and_fit_in_a_message() {
         let tables = rows(|number| format!("{}.{}{number}", "\u{1}".repeat(64), "\u{1}".repeat(60)));
-        let mut received: Vec<TableRow> = Vec::new();
-        loop {
-            let last = received.last().map(|row| row.source.clone()).unwrap_or_default();
-            let page = select(&tables, "", TableRange::After(last));
+        let mut list = select(&tables, "", TableRange::After(String::new()));
+        while let Some(range) = list.next_page() {
+            let page = select(&tables, "", range);
             assert!(serde_json::to_vec(&page).unwrap().len() < CONTROL_BYTES_MAX);
-            if page.tables.is_empty() {
-                break;
-            }
-            received.extend(page.tables);
+            list.tables.extend(page.tables);
         }
-        assert_eq!(received.len(), tables.len());
+        assert_eq!(list.tables.len(), tables.len());
+    }
+
+    #[test]
+    fn p7_oversized_rows_end_the_paging() {
+        let mut list = select(&rows(|number| number.to_string()), "", TableRange::Notable);
+        assert!(list.next_page().is_some());
+        list.tables[0].state = "x".repeat(LIST_BYTES_MAX);
+        assert_eq!(list.next_page(), None);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use peer_replication::apply::{ChangeTally, TableChanges};
 use peer_replication::ids::JobId;
 use peer_replication::job::{SinkStatus, TableCopyState};
-use peer_replication::verify::{DatedVerdict, VerifyReport};
+use peer_replication::verify::{DatedVerdict, Verdict, VerifyReport};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableKind, TableSchema};
 use tokio::sync::watch;
@@ -67,14 +67,24 @@ impl TableStats {
         }
     }
 
-    /// Records a comparison that ended at `now` (RFC 3339, UTC).
+    /// Records what a comparison has found until `now` (RFC 3339, UTC).
     pub fn record_verdicts(&self, report: &VerifyReport, now: &str) {
         let results: HashMap<&str, _> = report.tables.iter().map(|table| (table.source.as_str(), table)).collect();
         for (name, observed) in &mut self.0.lock().tables {
             let result = results.get(name.to_string().as_str());
-            if let Some(verdict) = result.and_then(|result| DatedVerdict::of_table(result, &report.order, now)) {
-                observed.verdict = Some(verdict);
+            if let Some(verdict) = result.and_then(|result| DatedVerdict::of_table(result, report, now)) {
+                observed.verdict = Some(verdict.or_later(observed.verdict.take()));
             }
+        }
+    }
+
+    /// Records that a row of a source table was found to differ at `now` (RFC 3339, UTC).
+    pub fn record_difference(&self, table: &TableName, now: &str) {
+        if let Some(observed) = self.0.lock().tables.get_mut(table) {
+            observed.verdict = Some(DatedVerdict {
+                verdict: Verdict::Different,
+                at: now.to_owned(),
+            });
         }
     }
 

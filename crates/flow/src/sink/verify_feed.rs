@@ -162,7 +162,7 @@ impl VerifyFeed {
     }
 
     /// Returns the results of continuous verification; `None` if it is not enabled.
-    pub(crate) fn report(&self) -> Option<ContinuousReport> {
+    pub fn report(&self) -> Option<ContinuousReport> {
         let state = self.state.lock();
         let mut report = state.report.clone()?;
         report.changed.seen = state.changes.seen();
