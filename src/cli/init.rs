@@ -254,7 +254,7 @@ impl<'a> NewJob<'a> {
             if self.keeps_objects {
                 line(
                     key("objects", json!(true)),
-                    "views, routines, triggers and events; only for whole schemas",
+                    "stores views, routines, triggers and events, which a takeover creates; only for whole schemas",
                 );
                 line(
                     "#accounts = true".into(),

@@ -76,7 +76,7 @@ impl Keygen {
             ));
         } else {
             terminal::eprint_line(
-                "copy this file to every peer, or create a key for each peer with `peer keygen --peer NAME`; anyone who has \
+                "create a key for each other peer with `peer keygen --peer NAME`, rather than copying this file; anyone who has \
                  the file can join the cluster and read everything",
             );
         }

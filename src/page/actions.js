@@ -80,10 +80,9 @@ export function recommendedAction(job) {
   const isVerify = first.verb === 'verify' && !first.options.length;
   const lead = first.verb === 'resync' ? parseResync(job, first.options) : isVerify && verifyAction(job);
   if (!lead) return undefined;
-  // The later steps cannot name the holds that the dialog was opened for, because the first step changes them.
-  const steps = [...lead.steps, ...others.map(({ verb }) => step(verb, job.name))];
-  const notes = isVerify ? [] : [action.instruction && say('ask.first', action), action.effect, action.note].filter(Boolean);
-  return { ...lead, steps, notes, isPrimary: true };
+  // A step that lifts a hold is left to its own button, which names the holds that the operator has seen.
+  const notes = [action.instruction && say('ask.first', action), action.effect, action.note, others.length && say('ask.then_resume')];
+  return { ...lead, notes: isVerify ? [] : notes.filter(Boolean), isPrimary: true };
 }
 
 /** The ways to make the target the primary: a switch while the job streams, and a promotion when it has lost its source. */

@@ -56,7 +56,7 @@ pub enum TransportError {
     #[error("connection to {addr} was lost: {reason}")]
     Lost { addr: SocketAddr, reason: String },
     /// The stream ended cleanly where a message was expected.
-    #[error("{addr} closed the stream before sending {expected}")]
+    #[error("the peer at {addr} closed the stream")]
     Ended { addr: SocketAddr, expected: &'static str },
     /// Invalid data, or data too large to send.
     #[error("cannot exchange data with {addr}")]

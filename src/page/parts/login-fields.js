@@ -48,7 +48,7 @@ export function resolveSide(side, entered, databases, page, jobs) {
   const chosen = choice === OTHER ? typed : offered.get(choice);
   const login = chosen && { ...chosen, user: entered.user ?? chosen.user };
   const isComplete = Boolean(login && (login.host || login.hosts) && login.user && login.password.secret);
-  return { side, entered, sites, site, offered, choice, login, isComplete, isAdmin };
+  return { side, entered, sites, site, offered, choice, login, isComplete, isAdmin, isTyped: choice === OTHER };
 }
 
 /** Returns the names of the jobs that use a side's login. */

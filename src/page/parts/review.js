@@ -8,7 +8,7 @@ import { say } from '../words.js';
 import { actionButton } from './confirm.js';
 import { failure, faultList } from './faults.js';
 import { placement } from './placement.js';
-import { prose, section, table } from './text.js';
+import { commandBlock, prose, section, table } from './text.js';
 
 const TABLES_MAX = 200;
 
@@ -42,7 +42,18 @@ export function reviewResults(review, edited, onSubmitted, page) {
 
 function findings({ checks }) {
   const [ok, warn, fail] = ['ok', 'warn', 'fail'].map((severity) => checks.filter((check) => check.severity === severity));
-  return html`<p>${say('submit.totals', { ok: ok.length, warn: warn.length, fail: fail.length })}</p>${faultList([...fail, ...warn])}`;
+  return html`
+    <p>${say('submit.totals', { ok: ok.length, warn: warn.length, fail: fail.length })}</p>
+    ${['source', 'target'].map((side) => grants(side, fail))}
+    ${faultList([...fail, ...warn])}`;
+}
+
+/** One missing privilege can fail several checks. Other statements are not collected, because they need their explanations. */
+function grants(side, failed) {
+  const steps = failed.flatMap((check) => check.action?.steps?.map((step) => ({ ...step, on: step.on ?? check.side })) ?? []);
+  const wanted = steps.filter(({ kind, statement, on }) => kind === 'sql' && on === side && statement.startsWith('GRANT '));
+  const script = [...new Set(wanted.map(({ statement }) => `${statement};`))].join('\n');
+  return script ? [html`<p class="more">${say(`submit.sql.${side}`)}</p>`, commandBlock(script)] : nothing;
 }
 
 function plan(answer) {

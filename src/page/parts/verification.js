@@ -26,27 +26,33 @@ const TONES = {
 
 const isRunning = (report) => Boolean(report && !report.is_done && !report.reason);
 
+const verificationPath = ({ name }) => `jobs/${name}/verification`;
+const differingTables = (report) => report?.tables.filter((result) => result.differences > result.repaired) ?? [];
+
+/** Resynchronizes the tables whose rows differ. The report outlasts that, so the job says whether its differences still stand. */
+export function repairAction(job, page) {
+  if (job.comparison !== 'differs' || job.state === 'copying') return undefined;
+  const report = page.queries.read(verificationPath(job), IDLE_FRESH_MS).data?.report;
+  const tables = differingTables(report).map((result) => result.source);
+  return tables.length && !isRunning(report) ? { ...resyncAction(job, tables), isPrimary: true } : undefined;
+}
+
 /** Shows nothing for a job that cannot be verified, such as one that writes to Kafka. */
 export function verificationSection(job, page) {
   if (!mayOperate(page)) return nothing;
-  const path = `jobs/${job.name}/verification`;
+  const path = verificationPath(job);
   const { data, error } = page.queries.read(path, IDLE_FRESH_MS);
   if (!data) return nothing;
   const { report } = data;
   if (isRunning(report)) page.queries.read(path);
+  const isSuperseded = report?.is_done && differingTables(report).length > 0 && job.comparison !== 'differs';
   const body = html`<div class="verification">
-    ${report ? results(report, data.table_verdicts) : html`<p>${say('verify.never')}</p>`}
+    ${isSuperseded ? html`<p class="advice">${say('verify.superseded')}</p>` : nothing}
+    ${report ? html`<div class=${isSuperseded ? 'stale' : ''}>${results(report, data.table_verdicts)}</div>` : html`<p>${say('verify.never')}</p>`}
     ${page.isSilent ? nothing : failure(error)}
-    <p class="buttons">${actions(job, report).map((action) => actionButton(action, page.refresh))}</p>
+    <p class="buttons">${actionButton(verifyAction(job, isRunning(report)), page.refresh)}</p>
   </div>`;
   return section('verify.title', body);
-}
-
-/** The report outlasts a resynchronization, so the job's state says whether its differences still stand. */
-function actions(job, report) {
-  const differing = report?.tables.filter((result) => result.differences > result.repaired).map((result) => result.source) ?? [];
-  const isRepairable = differing.length && job.comparison === 'differs' && job.state !== 'copying' && !isRunning(report);
-  return [...(isRepairable ? [{ ...resyncAction(job, differing), isPrimary: true }] : []), verifyAction(job, isRunning(report))];
 }
 
 function results(report, verdicts) {

@@ -18,7 +18,7 @@ import { placement } from '../parts/placement.js';
 import { positionFacts, stageLine } from '../parts/stages.js';
 import { tablesSection } from '../parts/tables.js';
 import { codeLink, headline, moment, prose, section, table } from '../parts/text.js';
-import { verificationSection } from '../parts/verification.js';
+import { repairAction, verificationSection } from '../parts/verification.js';
 import { editLink } from './submit.js';
 
 const SLOW_FRESH_MS = 5_000;
@@ -60,7 +60,9 @@ function head(job, events, page) {
 }
 
 function headActions(job, page) {
-  const recommended = recommendedAction(job);
+  // The status recommends a verification to find the rows that differ. The page may already have its result.
+  const advised = recommendedAction(job);
+  const recommended = (advised?.key === 'verify' && repairAction(job, page)) || advised;
   const others = [...jobActions(job), ...cutoverActions(job, page)];
   return recommended ? [recommended, ...others.map((action) => ({ ...action, isPrimary: false }))] : others;
 }

@@ -10,7 +10,7 @@ import { failure, faultList } from '../parts/faults.js';
 import { jobsUsing, loginFields, resolveSide } from '../parts/login-fields.js';
 import { reviewButton, reviewResults, startReview } from '../parts/review.js';
 import { TablePicker } from '../parts/table-picker.js';
-import { commandBlock, headline, section } from '../parts/text.js';
+import { commandBlock, headline, prose, section } from '../parts/text.js';
 import { openInEditor } from './submit.js';
 
 const DATABASES_FRESH_MS = 5_000;
@@ -51,6 +51,7 @@ export function newJobView(page) {
       ${loginFields(source, (entered) => change({ source: entered }))}${loginFields(sink, (entered) => change({ target: entered }))}
     </div>
     ${databases.unreachable.length ? html`<p class="quiet">${say('new.unreachable', { peers: databases.unreachable.join(', ') })}</p>` : nothing}
+    ${[source, sink].some((side) => side.isTyped) ? html`<p class="quiet">${prose(say('new.create'))}</p>` : nothing}
     <button class=${test?.picker ? '' : 'primary'} ?disabled=${!isTestable || test?.isPending}
       @click=${() => change({ test: startTest(logins, jobFile({ name: form.name, source, sink }), page.draw) })}>
       ${say(test?.isPending ? 'new.testing' : 'new.test')}</button>
@@ -63,7 +64,7 @@ export function newJobView(page) {
     <div class="columns uneven submit new-job">
       <div>
         ${section('new.connections', connections)}
-        ${test?.picker ? section('new.tables', [test.picker.view(page.draw), hasWholeSchemas ? objectsField : nothing]) : nothing}
+        ${test?.picker ? section('new.tables', [test.picker.view(page.draw), grantHint(source.login), hasWholeSchemas ? objectsField : nothing]) : nothing}
         ${test?.picker ? section('new.review', lastStep) : nothing}
       </div>
       ${section('submit.text', [
@@ -71,6 +72,11 @@ export function newJobView(page) {
         html`<p class="quiet">${say('new.editor.hint')}</p><button @click=${() => openInEditor(text)}>${say('new.editor')}</button>`,
       ])}
     </div>`;
+}
+
+function grantHint({ user }) {
+  const statement = `GRANT SELECT ON \`SCHEMA\`.* TO '${user.replace(/['\\]/g, '$&$&')}'@'%';`;
+  return [html`<p class="quiet">${say('pick.visible', { user })}</p>`, commandBlock(statement)];
 }
 
 /** Returns the key of a text. The form never updates a job, because it knows nothing of that job's other settings. */

@@ -11,6 +11,7 @@ import { mark } from '../parts/mark.js';
 import { siteMap } from '../parts/site-map.js';
 import { headline, more, prose, section } from '../parts/text.js';
 import { firstSteps } from './first-steps.js';
+import { newJobLink } from './submit.js';
 
 const ROWS_MAX = 16;
 const CHANGES_MAX = 6;
@@ -28,7 +29,7 @@ export function overviewView(page) {
   const rows = byError(page.jobs.filter((job) => toneOf(job) !== 'ok'));
   const allChanges = html`<p class="more"><a href="#/changes">${say('changes.all')}</a></p>`;
   return html`
-    ${summary(page)}
+    <div class="toolbar spread">${summary(page)}${newJobLink(page)}</div>
     <ul class="notable">${rows.slice(0, ROWS_MAX).map((jobs) => row(jobs, page))}</ul>
     ${more(rows.slice(ROWS_MAX).flat().length)}
     ${alertSection(page)}

@@ -31,10 +31,10 @@ password = { secret = "orders-dst" }`;
 const drafts = new Map();
 const NEW_JOB = '';
 
+export const newJobLink = (page) => (mayOperate(page) ? html`<a class="button" href="#/new">${say('new.title')}</a>` : nothing);
+
 export const submitLinks = (page) =>
-  mayOperate(page)
-    ? html`<a class="button primary" href="#/new">${say('new.title')}</a> <a class="button" href="#/submit">${say('submit.title')}</a>`
-    : nothing;
+  mayOperate(page) ? html`${newJobLink(page)} <a class="button" href="#/submit">${say('submit.title')}</a>` : nothing;
 
 export function openInEditor(text) {
   drafts.set(NEW_JOB, { text });

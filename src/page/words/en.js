@@ -61,7 +61,7 @@ export default {
   'why.paused': 'Paused by {who}.',
   'why.stopped': 'Stopped by {who}.',
   'why.differs': 'The comparison found {n} {n|row that differs|rows that differ}.',
-  'do.differs': 'Run `peer verify {name}` to see the rows.',
+  'do.differs': 'The job’s verification lists the rows, and so does `peer verify {name}`.',
   'why.uncompared': '{failed_tables} {failed_tables|table|tables} could not be compared.',
   'do.uncompared': 'Run `peer status {name}` to see why.',
   'why.source': 'The bottleneck is reading the source.',
@@ -135,7 +135,7 @@ export default {
   'stage.saturated': 'saturated {wait_percent}% of the time',
   'stage.empty': 'nothing waiting',
   'fact.binlog': 'Applied up to',
-  'fact.gtids': 'Applied GTIDs',
+  'fact.gtids': 'Applied transactions',
   'fact.work': 'Target activity',
   'fact.row_by_row': 'Written row by row',
   'chart.lag': 'Lag',
@@ -216,6 +216,8 @@ export default {
   'verify.interrupted': 'Verification ended early: {reason}.',
   'verify.totals': 'Started: {clock}. Tables compared: {done} of {tables}. Rows compared: {rows}.',
   'verify.partial': 'This verification covers only part of the job’s data.',
+  'verify.superseded':
+    'These differences were found before a later resynchronization or comparison. Verify again to confirm that they are gone.',
   'verify.table': 'Table',
   'verify.rows': 'Rows',
   'verify.result': 'Result',
@@ -309,6 +311,7 @@ export default {
   'ask.reason': 'Reason, for the list of changes',
   'ask.type': 'This cannot be undone. Type {name} to confirm.',
   'ask.first': 'Before you confirm, {instruction}.',
+  'ask.then_resume': 'The job stays on hold until you resume it.',
   'ask.same': 'Equivalent command:',
   'ask.cancel': 'Cancel',
   'ask.done': 'The peer has accepted the change.',
@@ -398,6 +401,8 @@ export default {
   'new.secret': 'Name of the secret',
   'new.user': 'MySQL user',
   'new.store': 'Passwords are never entered here. To store one, run this on each peer in {site}:',
+  'new.create':
+    'To create new accounts with the least privileges instead, run `peer init` and `peer grants --apply` first. Their secrets then appear here.',
   'new.no_login':
     'None of your jobs uses such a secret in this site. Only an admin can submit the first job for a pair of databases.',
   'new.unreachable': 'No answer from {peers}: the secrets stored there are not listed.',
@@ -405,7 +410,7 @@ export default {
   'new.testing': 'Testing…',
   'new.connected.source': '{peer} logged in to the source, {endpoint}.',
   'new.connected.target': '{peer} logged in to the target, {endpoint}.',
-  'new.objects': 'Also keep views, routines, triggers and events for a takeover',
+  'new.objects': 'Also store views, routines, triggers and events, which a takeover creates on the target',
   'new.editor': 'Continue in the editor',
   'new.editor.hint': 'For Kafka, other names on the target, filters, masks or a rate limit, edit this file.',
   'pick.title': 'Schemas and tables',
@@ -414,7 +419,9 @@ export default {
   'pick.size': 'Size',
   'pick.tables': '{n} {n|table|tables}',
   'pick.hint': 'A whole schema includes the tables that are created later. Sizes are the server’s estimates.',
-  'pick.none': 'The source’s account can see no table that its secret allows. Grant it SELECT on the schemas to replicate.',
+  'pick.visible':
+    'This lists only what {user} may read and its secret allows. To add a schema, grant access on the source and test again:',
+  'pick.none': 'The source’s account can see no table that its secret allows.',
 
   'submit.title': 'Submit a job',
   'submit.lead': 'Paste a job file, new or changed. Nothing starts until you have seen the plan and confirmed it.',
@@ -424,6 +431,8 @@ export default {
   'submit.checking': 'Checking…',
   'submit.findings': 'Checks',
   'submit.totals': '{ok} passed, {warn} {warn|warning|warnings}, {fail} failed.',
+  'submit.sql.source': 'Grant the missing privileges on the source, and check again:',
+  'submit.sql.target': 'Grant the missing privileges on the target, and check again:',
   'edit.link': 'Edit',
   'edit.title': 'Edit {name}',
   'edit.lead':

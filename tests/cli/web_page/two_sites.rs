@@ -86,7 +86,16 @@ fn form_submits_the_job(standby: &Standby, browser: &mut Browser) {
     assert!(text.contains("16.0 KiB") && !text.contains("private"), "{text}");
     browser.tick("orders");
     browser.tick(ODD_TABLE);
+    let schema = standby.sites.schema.base.replace('_', "\\_");
+    standby
+        .sites
+        .on_site(NEW, &[&format!("REVOKE INSERT ON `{schema}`.* FROM peer_shop_target")]);
     browser.press("Check and plan");
+    browser.shows("Grant the missing privileges on the target");
+    let script = browser.evaluate("document.querySelector('[aria-live] .command pre').innerText");
+    standby.sites.on_site(NEW, &[script.as_str().unwrap()]);
+    browser.press("Check and plan");
+    browser.shows(" 0 failed.");
     browser.shows("shop is a new job.");
     browser.inspect_layout("form");
 
@@ -147,6 +156,7 @@ fn differing_table_is_repaired_from_its_verification(standby: &Standby, browser:
     confirm(browser, "Resynchronize");
     standby.await_text(NEW, "SELECT COUNT(*) FROM {}.orders", "5");
     shows_table(browser, "orders streaming .* –$");
+    browser.shows("Verify again to confirm");
     verify(browser);
     shows_table(browser, "orders streaming .* equal");
 }
