@@ -310,7 +310,16 @@ async fn handle_request(request: Request, sender: &NodeId, key: &Introducer, own
             is_changed: own.drain().leave(Departure::of(is_restart)),
         },
         Request::ListTables { job, query } => Response::TablesListed(Json::new(job_tables::local_tables(own, &job, &query))),
-        Request::ReadLog { job, after_us, count } => Response::LogRead(Json::new(job_log::read(&job, after_us, count as usize))),
+        Request::ReadLog {
+            job,
+            incarnation,
+            after_us,
+            count,
+        } => Response::LogRead(Json::new(job_log::read(
+            &JobId::new(job, incarnation),
+            after_us,
+            count as usize,
+        ))),
         Request::ListSecrets => Response::SecretsListed(Json::new(login_secrets::local_secrets(own.me()).await)),
         Request::Status { job } => Response::Status(Json::new(own.reports().answer(&job).await?)),
     })

@@ -12,13 +12,12 @@ use peer_cluster::health::JobSummary;
 use peer_cluster::health::evaluation::{HealthContext, JobHealth, evaluate, sample};
 use peer_cluster::health::timeline::{STEP, Timeline};
 use peer_cluster::job_table::JobRecord;
-use peer_replication::ids::{JobId, JobName};
+use peer_replication::ids::JobId;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
-use crate::telemetry::job_log;
 
 /// One timeline for each job that has not been purged. Clones share the same state.
 #[derive(Clone, Default)]
@@ -39,7 +38,7 @@ impl Timelines {
         )
     }
 
-    /// Samples all jobs at the start of each `STEP` interval, until `stop` is cancelled. Also discards the logs of purged jobs.
+    /// Samples all jobs at the start of each `STEP` interval, until `stop` is cancelled.
     pub async fn run(self, me: PeerContext, jobs: JobTable, stop: CancellationToken) {
         let rest_of_step = || STEP - Duration::from_millis((me.clock().now().as_millis() % STEP.as_millis()) as u64);
         while stop.run_until_cancelled(sleep(rest_of_step())).await.is_some() {
@@ -66,12 +65,5 @@ impl Timelines {
             timeline.record(now, sample);
             timelines.insert(job, timeline);
         }
-        // If a new job has already taken the name, the log holds its lines too.
-        let is_unused = |name: &&JobName| table.get(name).is_none_or(|record| !record.is_alive());
-        before
-            .keys()
-            .map(|purged| &purged.name)
-            .filter(is_unused)
-            .for_each(job_log::remove);
     }
 }

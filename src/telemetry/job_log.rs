@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use peer_cluster::job_log::{JobLogs, LogExcerpt, LogLine, LogSeverity};
-use peer_replication::ids::JobName;
+use peer_replication::ids::{Incarnation, JobId, JobName};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
 use tracing::{Event, Level, Metadata, Span, Subscriber, error_span};
@@ -24,18 +24,13 @@ const AUDIT_MODULE: &str = "peer::actors::access";
 static LOGS: LazyLock<Mutex<JobLogs>> = LazyLock::new(Mutex::default);
 
 /// Returns a span whose events belong to the job. Its level keeps it enabled whenever any event is.
-pub(crate) fn span(job: &JobName) -> Span {
+pub(crate) fn span(job: &JobId) -> Span {
     error_span!(parent: None, "task", %job)
 }
 
 /// See [`JobLogs::read`].
-pub(crate) fn read(job: &JobName, after_us: u64, count: usize) -> LogExcerpt {
+pub(crate) fn read(job: &JobId, after_us: u64, count: usize) -> LogExcerpt {
     LOGS.lock().read(job, after_us, count)
-}
-
-/// Discards the lines of a purged job.
-pub(crate) fn remove(job: &JobName) {
-    LOGS.lock().remove(job);
 }
 
 pub(super) fn is_own(metadata: &Metadata<'_>) -> bool {
@@ -67,19 +62,36 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for JobLogLayer {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let of_span = || context.event_scope(event)?.find_map(|span| span.extensions().get().cloned());
-        let Some(job) = fields.job.or_else(of_span).filter(JobName::is_valid) else {
+        let Some(LoggedJob { name, incarnation }) = fields.job.or_else(of_span).filter(|job| job.name.is_valid()) else {
             return;
         };
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let at_us = u64::try_from(now.as_micros()).unwrap_or_default();
         let line = LogLine::new(at_us, level, &(fields.message + &fields.others));
-        LOGS.lock().push(&job, line);
+        LOGS.lock().push(&name, incarnation, line);
+    }
+}
+
+#[derive(Clone)]
+struct LoggedJob {
+    name: JobName,
+    incarnation: Option<Incarnation>,
+}
+
+impl LoggedJob {
+    /// Parses `name` or `name#incarnation`.
+    fn parse(text: &str) -> Self {
+        let (name, number) = text.split_once('#').unwrap_or((text, ""));
+        Self {
+            name: JobName(name.to_owned()),
+            incarnation: number.parse().ok().map(Incarnation),
+        }
     }
 }
 
 #[derive(Default)]
 struct Fields {
-    job: Option<JobName>,
+    job: Option<LoggedJob>,
     message: String,
     /// ` name=value` for each further field.
     others: String,
@@ -93,8 +105,7 @@ impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => self.message = format!("{value:?}"),
-            // Tasks log their job as `name#incarnation`.
-            "job" => self.job = format!("{value:?}").split('#').next().map(|name| JobName(name.to_owned())),
+            "job" => self.job = Some(LoggedJob::parse(&format!("{value:?}"))),
             name => drop(write!(self.others, " {name}={value:?}")),
         }
     }
@@ -110,7 +121,7 @@ mod tests {
 
     #[test]
     fn only_own_redacted_events_of_the_job_are_kept() {
-        let job = JobName("captured".into());
+        let job = JobId::new(JobName("captured".into()), Incarnation(3));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(JobLogLayer), || {
             info!(job = "captured#3", epoch = 4, "named");
             info!("of no job");

@@ -270,6 +270,7 @@ pub enum Request {
     /// Returns the receiving peer's newest `count` log lines of a job that were logged after `after_us`.
     ReadLog {
         job: JobName,
+        incarnation: Incarnation,
         after_us: u64,
         count: u32,
     },

@@ -132,7 +132,7 @@ golden! {
     drain_has_golden_bytes: Request::Drain { is_draining: true } => "01010401";
     leave_has_golden_bytes: Request::Leave { is_restart: true } => "01010501";
     list_tables_has_golden_bytes: Request::ListTables { job: JobName("j".into()), query: json(TABLE_QUERY) } => with_json("010111016a", TABLE_QUERY, "");
-    read_log_has_golden_bytes: Request::ReadLog { job: JobName("j".into()), after_us: 7, count: 9 } => "010112016a0709";
+    read_log_has_golden_bytes: Request::ReadLog { job: JobName("j".into()), incarnation: Incarnation(1), after_us: 7, count: 9 } => "010112016a010709";
     list_secrets_has_golden_bytes: Request::ListSecrets => "010113";
     tables_listed_has_golden_bytes: Response::TablesListed(json(TABLE_LIST)) => with_json("010112", TABLE_LIST, "");
     log_read_has_golden_bytes: Response::LogRead(json(LOG)) => with_json("010113", LOG, "");

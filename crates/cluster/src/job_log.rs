@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use peer_replication::ids::JobName;
+use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_schema::printable::one_line;
 use serde::{Deserialize, Serialize};
 
@@ -67,20 +67,21 @@ pub struct JobLogs {
 
 #[derive(Debug, Default)]
 struct JobLog {
-    lines: VecDeque<LogLine>,
+    /// The incarnation is `None` if the line gave only the job's name.
+    lines: VecDeque<(Option<Incarnation>, LogLine)>,
     bytes: usize,
     /// The time of the newest line that was discarded.
     discarded_us: u64,
 }
 
 impl JobLogs {
-    pub fn push(&mut self, job: &JobName, mut line: LogLine) {
+    pub fn push(&mut self, job: &JobName, incarnation: Option<Incarnation>, mut line: LogLine) {
         line.at_us = line.at_us.max(self.last_us + 1);
         self.last_us = line.at_us;
         self.bytes += line.bytes();
         let log = self.jobs.entry(job.clone()).or_default();
         log.bytes += line.bytes();
-        log.lines.push_back(line);
+        log.lines.push_back((incarnation, line));
         if log.lines.len() > LINES_MAX {
             self.discard_oldest(job);
         }
@@ -91,26 +92,37 @@ impl JobLogs {
         }
     }
 
-    /// Returns the newest `count` lines that were logged after `after_us`.
-    pub fn read(&self, job: &JobName, after_us: u64, count: usize) -> LogExcerpt {
-        let Some(log) = self.jobs.get(job) else {
+    /// Returns the newest `count` lines that were logged after `after_us`, without those of a purged job that had the same name.
+    pub fn read(&self, job: &JobId, after_us: u64, count: usize) -> LogExcerpt {
+        let Some(log) = self.jobs.get(&job.name) else {
             return LogExcerpt::default();
         };
-        let first_new = log.lines.partition_point(|line| line.at_us <= after_us);
-        let first = first_new.max(log.lines.len().saturating_sub(count));
+        let is_of_other_job = |incarnation: &Option<Incarnation>| incarnation.is_some_and(|known| known != job.incarnation);
+        let other_until_us = log
+            .lines
+            .iter()
+            .rfind(|(incarnation, _)| is_of_other_job(incarnation))
+            .map(|(_, line)| line.at_us);
+        let own = log.lines.iter().filter(|(incarnation, line)| match incarnation {
+            Some(incarnation) => *incarnation == job.incarnation,
+            None => Some(line.at_us) > other_until_us,
+        });
+        let mut lines: Vec<LogLine> = own
+            .map(|(_, line)| line)
+            .filter(|line| line.at_us > after_us)
+            .cloned()
+            .collect();
+        let surplus = lines.len().saturating_sub(count);
+        lines.drain(..surplus);
         LogExcerpt {
-            lines: log.lines.range(first..).cloned().collect(),
-            has_gap: log.discarded_us > after_us || first > first_new,
+            lines,
+            has_gap: log.discarded_us > after_us || surplus > 0,
         }
-    }
-
-    pub fn remove(&mut self, job: &JobName) {
-        self.bytes -= self.jobs.remove(job).map_or(0, |log| log.bytes);
     }
 
     fn discard_oldest(&mut self, job: &JobName) {
         let Some(log) = self.jobs.get_mut(job) else { return };
-        if let Some(line) = log.lines.pop_front() {
+        if let Some((_, line)) = log.lines.pop_front() {
             log.discarded_us = line.at_us;
             log.bytes -= line.bytes();
             self.bytes -= line.bytes();
@@ -130,11 +142,11 @@ mod tests {
     use super::*;
 
     fn log(logs: &mut JobLogs, job: &str, text: &str) {
-        logs.push(&JobName(job.into()), LogLine::new(5, LogSeverity::Info, text));
+        logs.push(&JobName(job.into()), None, LogLine::new(5, LogSeverity::Info, text));
     }
 
     fn read(logs: &JobLogs, job: &str, after_us: u64) -> LogExcerpt {
-        logs.read(&JobName(job.into()), after_us, LINES_MAX)
+        logs.read(&JobId::new(JobName(job.into()), Incarnation(2)), after_us, LINES_MAX)
     }
 
     #[test]
@@ -149,6 +161,26 @@ mod tests {
         (0..LINES_MAX).for_each(|_| log(&mut logs, "a", "more"));
         assert!(read(&logs, "a", first.at_us).has_gap);
         assert!(!read(&logs, "a", next.lines[0].at_us).has_gap);
+    }
+
+    #[test]
+    fn new_job_does_not_show_the_lines_of_a_purged_one() {
+        let mut logs = JobLogs::default();
+        for (incarnation, text) in [
+            (None, "old"),
+            (Some(1), "old"),
+            (Some(2), "new"),
+            (Some(1), "old"),
+            (None, "new"),
+        ] {
+            logs.push(
+                &JobName("a".into()),
+                incarnation.map(Incarnation),
+                LogLine::new(5, LogSeverity::Info, text),
+            );
+        }
+        let texts: Vec<String> = read(&logs, "a", 0).lines.into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["new", "new"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use peer_cluster::job_log::LogExcerpt;
 use peer_cluster::membership::member::Member;
-use peer_replication::ids::JobName;
+use peer_replication::ids::JobId;
 
 use crate::actors::peer_context::PeerContext;
 use crate::telemetry::job_log;
@@ -13,7 +13,7 @@ use crate::transport::message::{Request, Response};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns `None` if the member does not respond.
-pub(crate) async fn ask(me: &PeerContext, member: &Member, job: &JobName, after_us: u64, count: usize) -> Option<LogExcerpt> {
+pub(crate) async fn ask(me: &PeerContext, member: &Member, job: &JobId, after_us: u64, count: usize) -> Option<LogExcerpt> {
     if member.is_self {
         return Some(job_log::read(job, after_us, count));
     }
@@ -21,7 +21,8 @@ pub(crate) async fn ask(me: &PeerContext, member: &Member, job: &JobName, after_
         return None;
     }
     let request = Request::ReadLog {
-        job: job.clone(),
+        job: job.name.clone(),
+        incarnation: job.incarnation,
         after_us,
         count: u32::try_from(count).ok()?,
     };

@@ -27,6 +27,12 @@ pub struct SubscriptionId {
     pub job: JobName,
 }
 
+impl SubscriptionId {
+    pub(crate) fn job_id(&self) -> JobId {
+        JobId::new(self.job.clone(), self.incarnation)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct StartSink {
     pub job: JobId,

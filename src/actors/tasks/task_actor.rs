@@ -46,10 +46,10 @@ impl Actor for TaskActor {
         // The cast fails only if the actor has already stopped, in which case the result is not needed.
         let ended = move |result| drop(myself.cast(TaskActorMsg::Ended(result)));
         let job = match &self.id {
-            LocalTaskId::Source(subscription) => &subscription.job,
-            LocalTaskId::Sink(job) => &job.name,
+            LocalTaskId::Source(subscription) => subscription.job_id(),
+            LocalTaskId::Sink(job) => job.clone(),
         };
-        Ok(FlowGuard::start(stop, flow.instrument(job_log::span(job)), ended))
+        Ok(FlowGuard::start(stop, flow.instrument(job_log::span(&job)), ended))
     }
 
     async fn handle(

@@ -103,7 +103,7 @@ impl TasksState {
     ) -> Result<(), ActorProcessingErr> {
         if let Some(old) = self.sources.get(&subscription.job) {
             if old.subscription >= subscription {
-                warn!(job = %subscription.job, "subscription refused: a newer subscription is being served");
+                warn!(job = %subscription.job_id(), "subscription refused: a newer subscription is being served");
                 return Ok(());
             }
             let _ = old.actor.cast(TaskActorMsg::Stop);
@@ -111,7 +111,7 @@ impl TasksState {
         if self.stopping.is_some() {
             return Ok(());
         }
-        info!(job = %subscription.job, epoch = subscription.epoch.0, "source task started");
+        info!(job = %subscription.job_id(), epoch = subscription.epoch.0, "source task started");
         let task = TaskActor {
             id: LocalTaskId::Source(subscription.clone()),
             tasks: myself.clone(),
@@ -215,8 +215,8 @@ impl TasksState {
             self.sources.remove(&subscription.job);
         }
         match result {
-            Ok(()) => info!(job = %subscription.job, "source task ended"),
-            Err(error) => warn!(job = %subscription.job, error = %error,
+            Ok(()) => info!(job = %subscription.job_id(), "source task ended"),
+            Err(error) => warn!(job = %subscription.job_id(), error = %error,
                 "source task ended; the sink task decides whether to retry"),
         }
         self.reply_if_stopped();

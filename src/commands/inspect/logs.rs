@@ -90,8 +90,9 @@ impl PeerCommand for Logs {
         let mut members: Vec<&Member> = roster.iter().collect();
         members.retain(|member| member.state != MemberState::Left || runs_task(member));
         members.sort_by_key(|member| (!runs_task(member), !member.is_live()));
+        let job = record.job_id();
         let asked = members.iter().take(PEERS_MAX);
-        let excerpts = join_all(asked.map(|member| ask(peer.me(), member, &self.job, cursor.of(member), count))).await;
+        let excerpts = join_all(asked.map(|member| ask(peer.me(), member, &job, cursor.of(member), count))).await;
 
         let mut view = LogsView::default();
         let mut excerpts = excerpts.into_iter();
