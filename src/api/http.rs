@@ -236,8 +236,10 @@ async fn table_metrics(State(served): State<HttpState>, Extension(context): Exte
     if let Err(error) = Access::read(Role::Viewer, AccessScope::Jobs).check(&context.caller) {
         return error_response(&error);
     }
-    let text = scrape::table_metrics(&*served.peer.runner, &context.caller).await;
-    ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
+    match scrape::table_metrics(&*served.peer.runner, &context.caller).await {
+        Ok(text) => ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response(),
+        Err(error) => error_response(&error),
+    }
 }
 
 /// Removes the series of jobs that the caller may not see.

@@ -10,6 +10,7 @@ use peer_flow::metrics::{
 use peer_replication::ids::JobName;
 use strum::VariantArray;
 
+use crate::commands::error::CommandError;
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStatus, Members};
 use crate::commands::inspect::tables::Tables;
@@ -49,11 +50,11 @@ pub(super) async fn cluster_metrics(runner: &dyn CommandRunner, caller: &Caller)
 }
 
 /// Renders the changes of the busiest tables, for those jobs of `caller` whose sinks run on this peer.
-pub(super) async fn table_metrics(runner: &dyn CommandRunner, caller: &Caller) -> String {
-    let members = runner.run(caller, Command::Members(Members)).await;
-    let jobs = runner.run(caller, Command::Jobs(Jobs)).await;
-    let (Ok(CommandResponse::Members(members)), Ok(CommandResponse::Jobs(mut view))) = (members, jobs) else {
-        return String::new();
+pub(super) async fn table_metrics(runner: &dyn CommandRunner, caller: &Caller) -> Result<String, CommandError> {
+    let members = runner.run(caller, Command::Members(Members)).await?;
+    let jobs = runner.run(caller, Command::Jobs(Jobs)).await?;
+    let (CommandResponse::Members(members), CommandResponse::Jobs(mut view)) = (members, jobs) else {
+        unreachable!("each command has its own kind of response");
     };
     view.jobs.retain(|job| job.sink.peer.as_ref() == Some(&members.as_seen_by));
     let mut samples = Vec::new();
@@ -64,6 +65,7 @@ pub(super) async fn table_metrics(runner: &dyn CommandRunner, caller: &Caller) -
             all: false,
             busiest: true,
         };
+        // A job that is still starting has no tables yet.
         let Ok(CommandResponse::Tables(tables)) = runner.run(caller, Command::Tables(command)).await else {
             continue;
         };
@@ -79,5 +81,5 @@ pub(super) async fn table_metrics(runner: &dyn CommandRunner, caller: &Caller) -
         }
         tokio::task::coop::consume_budget().await;
     }
-    render_table_changes(samples)
+    Ok(render_table_changes(samples))
 }

@@ -62,10 +62,10 @@ fn tables_show_their_changes_and_verdicts_through_a_pause() {
     cluster.on_target(&["UPDATE {}.a SET v = 'other'"]);
     assert!(cluster.try_cli(&["verify", "tablestats"]).is_err());
     cluster.job_command("pause");
-    let compared = |state| json!([["a", state, 1, 0, 1, "different"], ["b", state, 25_000, 5, 0, "equal"]]);
-    await_tables(&cluster, &compared("paused"));
+    let compared = |state, b: Value| json!([["a", state, 1, 0, 1, "different"], ["b", state, 25_000, 5, 0, b]]);
+    await_tables(&cluster, &compared("paused", json!("equal")));
     cluster.job_command("resume");
-    await_tables(&cluster, &compared("streaming"));
+    await_tables(&cluster, &compared("streaming", Value::Null));
     assert_eq!(tables(&cluster, &["--filter", ".B"]).unwrap().as_array().unwrap().len(), 1);
 
     let [source_peer, sink_peer] = &cluster.peers.members[..] else {
@@ -75,6 +75,35 @@ fn tables_show_their_changes_and_verdicts_through_a_pause() {
     assert_eq!(scrape_path(sink_peer, "metrics/tables").get(&series), Some(&5.0));
     assert!(scrape_path(source_peer, "metrics/tables").is_empty());
     assert!(scrape(sink_peer).keys().all(|series| !series.contains("table=")));
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p9_verdict_ends_with_anything_but_row_changes() {
+    let names = ["altered", "replaced", "resynced", "spare", "unchanged"];
+    let cluster = TestCluster::streaming("tableverdicts", &names);
+    cluster.on_source(&[
+        "INSERT INTO {}.replaced VALUES (1, 'x')",
+        "INSERT INTO {}.unchanged VALUES (1, 'x')",
+    ]);
+    cluster.await_equal(Duration::from_secs(60));
+    cluster.job_command("verify");
+    cluster.on_source(&[
+        "ALTER TABLE {}.altered ADD w INT",
+        "RENAME TABLE {}.replaced TO {}.t, {}.spare TO {}.replaced, {}.t TO {}.spare",
+    ]);
+    cluster.cli(&["resync", "tableverdicts", "--table", &cluster.expand("{}.resynced"), "--yes"]);
+    let unknown = |name| json!([name, "streaming", 0, 0, 0, null]);
+    let equal = json!(["unchanged", "streaming", 1, 0, 0, "equal"]);
+    await_tables(&cluster, &[equal].into_iter().chain(names[..4].iter().map(unknown)).collect());
+
+    cluster.on_target(&["DELETE FROM {}.unchanged"]);
+    cluster.on_source(&["UPDATE {}.unchanged SET v = 'y'"]);
+    cluster.await_state("paused");
+    assert_eq!(
+        tables(&cluster, &[]).unwrap()[0],
+        json!(["unchanged", "paused", 1, 0, 0, null])
+    );
 }
 
 #[test]

@@ -458,6 +458,7 @@ impl<'a> KafkaApplier<'a> {
             self.group.gtids.add(&ddl.gtid);
             (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
         }
+        self.report.meter().schema_changed(&ddl);
         self.commit_tables(next).await?;
         info!(gtid = %ddl.gtid, "schema changed");
         Ok(())

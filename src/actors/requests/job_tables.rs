@@ -9,6 +9,7 @@ use peer_cluster::membership::member::name_of;
 use peer_flow::sink::ObservedTable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
+use peer_replication::verify::{DatedVerdict, Verdict};
 use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
 
@@ -56,16 +57,21 @@ pub(crate) fn local_tables(peer: &PeerHandle, job: &JobName, query: &TableQuery)
     let stats = peer.me().table_stats().get(&record.job_id())?;
     let phase = peer.view().summary(&record).phase;
     let continuous = peer.me().verify_feeds().get(&record.job_id()).and_then(|feed| feed.report());
-    let has_differences = continuous.is_some_and(|report| report.differences() > 0);
+    let changed = continuous.unwrap_or_default().changed;
     let findings = OpenFindings::of(&record).unwrap_or_default();
     let row = |(name, table): (TableName, ObservedTable)| {
         let source = name.to_string();
+        let differs_now = changed.differing_tables.contains(&name).then(|| DatedVerdict {
+            verdict: Verdict::Different,
+            at: changed.compared_at.clone().unwrap_or_default(),
+        });
+        let known_difference = differs_now.or_else(|| findings.verdict_of(&source));
         TableRow {
             target: table.target.to_string(),
             state: table_state(phase, table.copy).to_owned(),
             contract: table.kind,
             changes: table.changes,
-            last_verdict: findings.verdict_of(&source, table.verdict, has_differences),
+            last_verdict: known_difference.or_else(|| table.verdict.get().cloned()),
             is_incomplete: table.copy.is_some(),
             source,
         }

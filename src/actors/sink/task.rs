@@ -62,6 +62,9 @@ pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationTok
         outcome
     };
     let (outcome, ()) = tokio::join!(owning, meter.publish(&task, &args.status, ended.clone()));
+    if outcome.is_err() {
+        args.table_stats.forget_verdicts();
+    }
     outcome
 }
 

@@ -89,7 +89,7 @@ impl LocalSink {
         let old = old.filter(|old| old.start.job == start.job);
         start.began = start.began.or_else(|| old.as_ref()?.start.began.clone());
         let (status_in, status) = watch::channel(SinkStatus::default());
-        // If the sink has run elsewhere in the meantime, the earlier counts have a gap, and the earlier verdicts may be outdated.
+        // If the sink has run elsewhere in the meantime, the earlier counts have a gap.
         let earlier_stats = old
             .as_ref()
             .filter(|_| start.moved_from.is_none())

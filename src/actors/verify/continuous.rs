@@ -245,7 +245,7 @@ impl ContinuousVerifier {
             comparison::compare_keys(&args, at, keys).await?;
             let named = found.borrow().tables[at].named.clone();
             if let Some(stats) = self.peer.me().table_stats().get(&self.job).filter(|_| !named.is_empty()) {
-                stats.record_difference(&table.name, &self.peer.now_rfc3339());
+                stats.forget_verdicts_of([&table.name]);
             }
             self.known.send_modify(|known| {
                 for text in texts {

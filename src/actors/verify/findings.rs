@@ -24,7 +24,7 @@ pub(super) async fn record(peer: &PeerHandle, job: &JobId, report: &VerifyReport
 /// Updates the verdicts that `peer status JOB --tables` shows. The comparison need not have ended.
 pub(super) fn record_verdicts(peer: &PeerHandle, job: &JobId, report: &VerifyReport) {
     if let Some(stats) = peer.me().table_stats().get(job) {
-        stats.record_verdicts(report, &peer.now_rfc3339());
+        stats.record_verdicts(report);
     }
 }
 

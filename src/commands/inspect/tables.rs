@@ -128,7 +128,11 @@ impl ResponseText for TablesView {
             since(&rfc3339(*since_ms), &rfc3339(self.now_ms))
         );
         if tables.len() < *total {
-            let _ = writeln!(text, "{} are shown; add --all or --filter TEXT for others.", tables.len());
+            let _ = writeln!(
+                text,
+                "{} are shown; --filter TEXT finds others, and --all lists up to about 30,000.",
+                tables.len()
+            );
         }
         text
     }

@@ -31,7 +31,7 @@ export function startReview(text, draw) {
 export const reviewButton = (review, isReady, onClick) => html`<button class=${review?.plan ? '' : 'primary'}
   ?disabled=${review?.isPending || !isReady} @click=${onClick}>${say(review?.isPending ? 'submit.checking' : 'submit.check')}</button>`;
 
-/** `edited` has the `name` and `version` of the job that the text is based on, if any. */
+/** `edited` has the `name` and `version` of the job that the text is based on. Without it, the text can only create a job. */
 export function reviewResults(review, edited, onSubmitted, page) {
   return html`<div aria-live="polite">
     ${review?.check ? section('submit.findings', findings(review.check)) : nothing}
@@ -81,7 +81,7 @@ function submitButton({ text, check, plan }, edited, onSubmitted, page) {
     location.hash = `#/jobs/${plan.name}`;
     page.refresh();
   };
-  const isOffered = plan.result === 'update' || (plan.result === 'create' && canStart);
+  const isOffered = (plan.result === 'update' && edited) || (plan.result === 'create' && canStart);
   // An edit expects the version that was loaded. Otherwise it would undo a change that was made before the plan.
   const expected = plan.name === edited?.name ? { ...plan, version: edited.version } : plan;
   return isOffered ? actionButton(submitAction(expected, text), showJob) : nothing;

@@ -12,9 +12,17 @@ const VERDICT_TONES = { different: 'act', not_compared: 'watch' };
 /** The job whose tables are shown, the filter, and the last answer, which stays on the page while a new filter is being answered. */
 let shown = {};
 
+const read = (name, filter, { queries }) => queries.read(`jobs/${name}/tables?filter=${encodeURIComponent(filter)}`, FRESH_MS);
+
+/** Returns the names of the first tables that are known to differ now; undefined until the peer has answered. */
+export const tablesThatDiffer = ({ name }, page) =>
+  read(name, '', page)
+    .data?.tables.filter(({ last_verdict }) => last_verdict?.verdict === 'different')
+    .map(({ source }) => source);
+
 export function tablesSection({ name }, page) {
   if (shown.name !== name) shown = { name, filter: '' };
-  const { data, error } = page.queries.read(`jobs/${name}/tables?filter=${encodeURIComponent(shown.filter.trim())}`, FRESH_MS);
+  const { data, error } = read(name, shown.filter.trim(), page);
   if (error?.faults) return section('tables.title', html`<p class="quiet">${prose(error.faults[0].found)}</p>`);
   shown.list = data ?? shown.list;
   if (!shown.list) return nothing;

@@ -6,6 +6,7 @@ import { clock, count, valueText } from '../format.js';
 import { paragraph, say } from '../words.js';
 import { actionButton } from './confirm.js';
 import { failure } from './faults.js';
+import { tablesThatDiffer } from './tables.js';
 import { prose, section, table } from './text.js';
 
 /** Unless a verification is running, a request may open a session on the target. */
@@ -27,14 +28,19 @@ const TONES = {
 const isRunning = (report) => Boolean(report && !report.is_done && !report.reason);
 
 const verificationPath = ({ name }) => `jobs/${name}/verification`;
-const differingTables = (report) => report?.tables.filter((result) => result.differences > result.repaired) ?? [];
+const reportedTables = (report) => report?.tables.filter((result) => result.differences > result.repaired) ?? [];
 
-/** Resynchronizes the tables whose rows differ. The report outlasts that, so the job says whether its differences still stand. */
+/** A report outlasts the repair of its tables. Returns those that still differ; undefined if that is not known. */
+function unrepairedTables(job, report, page) {
+  const differing = reportedTables(report).length ? tablesThatDiffer(job, page) : undefined;
+  return differing && reportedTables(report).flatMap(({ source }) => (differing.includes(source) ? [source] : []));
+}
+
+/** Resynchronizes the tables whose differing rows the page lists. */
 export function repairAction(job, page) {
-  if (job.comparison !== 'differs' || job.state === 'copying') return undefined;
   const report = page.queries.read(verificationPath(job), IDLE_FRESH_MS).data?.report;
-  const tables = differingTables(report).map((result) => result.source);
-  return tables.length && !isRunning(report) ? { ...resyncAction(job, tables), isPrimary: true } : undefined;
+  const tables = unrepairedTables(job, report, page);
+  return tables?.length && !isRunning(report) ? { ...resyncAction(job, tables), isPrimary: true } : undefined;
 }
 
 /** Shows nothing for a job that cannot be verified, such as one that writes to Kafka. */
@@ -45,7 +51,7 @@ export function verificationSection(job, page) {
   if (!data) return nothing;
   const { report } = data;
   if (isRunning(report)) page.queries.read(path);
-  const isSuperseded = report?.is_done && differingTables(report).length > 0 && job.comparison !== 'differs';
+  const isSuperseded = report?.is_done && unrepairedTables(job, report, page)?.length === 0;
   const body = html`<div class="verification">
     ${isSuperseded ? html`<p class="advice">${say('verify.superseded')}</p>` : nothing}
     ${report ? html`<div class=${isSuperseded ? 'stale' : ''}>${results(report, data.table_verdicts)}</div>` : html`<p>${say('verify.never')}</p>`}

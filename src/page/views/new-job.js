@@ -18,7 +18,7 @@ const JOB_NAME = /^[A-Za-z0-9][\w-]{0,63}$/;
 
 const emptyForm = () => ({ name: '', source: {}, target: {}, keepsObjects: true });
 
-/** What was entered, and the last `test` and `review`. Each of those counts only for the text that it was made for. */
+/** What was entered, the last `picker` of tables, and the last `test` and `review`, which count only for the text that they were made for. */
 let form = emptyForm();
 
 export function newJobView(page) {
@@ -87,12 +87,11 @@ function findNameFault(name, { jobs }) {
 
 /** Returns the test of both logins, which fills in when the peer answers. */
 function startTest(logins, text, draw) {
-  const earlier = form.test?.picker;
   const test = { logins, isPending: true };
   (async () => {
     try {
       test.answer = await post('browse', text);
-      if (test.answer.source.peer) test.picker = new TablePicker(test.answer, earlier);
+      if (test.answer.source.peer) form.picker = test.picker = new TablePicker(test.answer, form.picker);
     } catch (error) {
       test.error = error;
     }

@@ -37,17 +37,12 @@ impl OpenFindings {
         self.tables.values().map(|finding| finding.verdict).max()
     }
 
-    /// Returns the verdict that stands for `table`, as `schema.table` on the source. `observed` is the last one that the sink's peer
-    /// has seen. A difference stands only while its finding is open, or while continuous verification `has_differences`.
-    pub fn verdict_of(&self, table: &str, observed: Option<DatedVerdict>, has_differences: bool) -> Option<DatedVerdict> {
-        if let Some(finding) = self.tables.get(table) {
-            return Some(DatedVerdict {
-                verdict: finding.verdict,
-                at: finding.found_at.clone(),
-            });
-        }
-        let may_still_differ = has_differences || self.tables.contains_key(ALL_TABLES);
-        observed.filter(|observed| observed.verdict != Verdict::Different || may_still_differ)
+    /// Returns the open finding about `table`, as `schema.table` on the source.
+    pub fn verdict_of(&self, table: &str) -> Option<DatedVerdict> {
+        self.tables.get(table).map(|finding| DatedVerdict {
+            verdict: finding.verdict,
+            at: finding.found_at.clone(),
+        })
     }
 
     /// Takes in a comparison that has ended at `now` (RFC 3339, UTC), even if it ended early.
@@ -138,19 +133,6 @@ mod tests {
             is_done: true,
             ..VerifyReport::default()
         }
-    }
-
-    #[test]
-    fn difference_of_a_table_stands_while_its_finding_is_open() {
-        let verdict = |findings: &OpenFindings, table, observed: Option<Verdict>| {
-            let observed = observed.map(|verdict| DatedVerdict { verdict, at: "1".into() });
-            findings.verdict_of(table, observed, false).map(|dated| dated.verdict)
-        };
-        let is_different = Some(Verdict::Different);
-        assert_eq!(verdict(&different(1), "s.t0", Some(Verdict::Equal)), is_different);
-        assert_eq!(verdict(&different(1), "s.t0", None), is_different);
-        assert_eq!(verdict(&different(1), "s.t1", is_different), None);
-        assert_eq!(verdict(&different(TABLES_MAX + 4), "s.t18", is_different), is_different);
     }
 
     fn different(tables: usize) -> OpenFindings {

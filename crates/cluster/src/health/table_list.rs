@@ -158,6 +158,7 @@ mod tests {
         let names: Vec<&str> = list.tables.iter().map(|row| row.source.as_str()).collect();
         assert_eq!(names[..5], ["s.t4003", "s.t4002", "s.t4001", "s.t4000", "s.t0"]);
         assert_eq!((list.total, names.len()), (5000, NOTABLE_MAX));
+        assert_eq!(select(&tables, "", TableRange::Busiest).tables[0].source, "s.t4001");
         assert_eq!(select(&tables, "T499", TableRange::Notable).total, 11);
     }
 

@@ -19,7 +19,7 @@ use peer_replication::job::{
 use peer_replication::link::{RecentRate, WaitClock};
 use peer_replication::scope::JobScope;
 use peer_replication::stream::{
-    BEHIND_MS, BinlogPosition, CopyRow, LagClock, Position, Progress, TransactionId, TransactionSet, as_ms,
+    BEHIND_MS, BinlogPosition, CopyRow, Ddl, LagClock, Position, Progress, TransactionId, TransactionSet, as_ms,
 };
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableKind, TableSchema};
@@ -148,7 +148,9 @@ impl SinkMeter {
     }
 
     pub fn conflicts(&self, conflicts: u64) {
-        self.state.lock().status.totals.conflicts = conflicts;
+        if std::mem::replace(&mut self.state.lock().status.totals.conflicts, conflicts) != conflicts {
+            self.table_stats.forget_verdicts();
+        }
     }
 
     /// Records which peer is asked to run the source task.
@@ -283,6 +285,8 @@ impl SinkMeter {
 
     /// Records the start of a job without saved progress. `executed` is the start position, and `copy` is what will be copied.
     pub fn started(&self, executed: &TransactionSet, copy: &[CopyRow]) {
+        let incomplete = copy.iter().filter(|row| !row.is_complete());
+        self.table_stats.forget_verdicts_of(incomplete.map(|row| &row.table));
         let mut state = self.state.lock();
         state.is_started = true;
         state.received.union(executed);
@@ -358,13 +362,15 @@ impl SinkMeter {
         self.state.lock().copy_held(self.now())
     }
 
-    /// Records a committed schema change. Call it before `started`.
-    pub fn schema_changed(&self, gtid: &TransactionId) {
-        self.feed.schema_changed(gtid);
+    /// Records a committed schema change. Call it before `started` and `set_tables`.
+    pub fn schema_changed(&self, ddl: &Ddl) {
+        self.feed.schema_changed(&ddl.gtid);
+        self.table_stats.schema_changed(&ddl.steps);
     }
 
     pub fn copied(&self, row: &CopyRow) {
         self.feed.copied(row);
+        self.table_stats.forget_verdicts_of([&row.table]);
         let mut state = self.state.lock();
         if let Some(found) = state.table(&row.table) {
             *found = table(row);

@@ -1,16 +1,20 @@
 //! What a peer has observed about each table of a job whose sink runs, or last ran, on that peer.
 //!
 //! The sink records the tables and their changes, and comparisons record their verdicts. The statistics stay out of `SinkStatus`,
-//! which is cloned several times per second. They survive a restart of the sink task, but not its move to another peer.
+//! which is cloned several times per second. The counts survive a restart of the sink task, but not its move to another
+//! peer. A verdict survives only row changes: a restart, an error, a conflict, a copy and a schema change all end it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use peer_replication::apply::{ChangeTally, TableChanges};
 use peer_replication::ids::JobId;
 use peer_replication::job::{SinkStatus, TableCopyState};
-use peer_replication::verify::{DatedVerdict, Verdict, VerifyReport};
+use peer_replication::stream::DdlStep;
+use peer_replication::text::wall_time::rfc3339;
+use peer_replication::verify::{LastVerdict, VerifyReport};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableKind, TableSchema};
 use tokio::sync::watch;
@@ -20,7 +24,7 @@ pub struct ObservedTable {
     pub target: TableName,
     pub kind: TableKind,
     pub changes: TableChanges,
-    pub verdict: Option<DatedVerdict>,
+    pub verdict: LastVerdict,
     /// `None` unless the table is being copied or resynchronized.
     pub copy: Option<TableCopyState>,
 }
@@ -41,11 +45,15 @@ impl TableStats {
     /// Replaces the list of tables. A table that remains keeps its statistics.
     pub(crate) fn set_tables(&self, tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) {
         let state = &mut *self.0.lock();
+        let unknown = no_verdict();
         let mut before = std::mem::take(&mut state.tables);
         for table in tables {
             let target = table.target_name().clone();
             let known = before.remove(&table.name).filter(|known| known.target == target);
-            let (changes, verdict) = known.map(|known| (known.changes, known.verdict)).unwrap_or_default();
+            let (changes, verdict) = known.map_or_else(
+                || (TableChanges::default(), unknown.clone()),
+                |known| (known.changes, known.verdict),
+            );
             let observed = ObservedTable {
                 target,
                 kind: kind_of(table),
@@ -67,24 +75,45 @@ impl TableStats {
         }
     }
 
-    /// Records what a comparison has found until `now` (RFC 3339, UTC).
-    pub fn record_verdicts(&self, report: &VerifyReport, now: &str) {
-        let results: HashMap<&str, _> = report.tables.iter().map(|table| (table.source.as_str(), table)).collect();
-        for (name, observed) in &mut self.0.lock().tables {
-            let result = results.get(name.to_string().as_str());
-            if let Some(verdict) = result.and_then(|result| DatedVerdict::of_table(result, report, now)) {
-                observed.verdict = Some(verdict.or_later(observed.verdict.take()));
+    /// Call it before `set_tables`. A name that a table has given up may now belong to another table, so it also loses its counts.
+    pub(crate) fn schema_changed(&self, steps: &[DdlStep]) {
+        for step in steps {
+            self.forget_verdicts_of(step.tables());
+            if let DdlStep::Rename { moved, .. } = step {
+                let tables = &mut self.0.lock().tables;
+                for (name, _) in moved {
+                    tables.remove(name);
+                }
             }
         }
     }
 
-    /// Records that a row of a source table was found to differ at `now` (RFC 3339, UTC).
-    pub fn record_difference(&self, table: &TableName, now: &str) {
-        if let Some(observed) = self.0.lock().tables.get_mut(table) {
-            observed.verdict = Some(DatedVerdict {
-                verdict: Verdict::Different,
-                at: now.to_owned(),
-            });
+    /// Records what a comparison has found so far.
+    pub fn record_verdicts(&self, report: &VerifyReport) {
+        let now = now();
+        let results: HashMap<&str, _> = report.tables.iter().map(|table| (table.source.as_str(), table)).collect();
+        for (name, observed) in &mut self.0.lock().tables {
+            if let Some(result) = results.get(name.to_string().as_str()) {
+                observed.verdict.record(result, report, &now);
+            }
+        }
+    }
+
+    /// Takes names on the source.
+    pub fn forget_verdicts_of<'a>(&self, names: impl IntoIterator<Item = &'a TableName>) {
+        let unknown = no_verdict();
+        let tables = &mut self.0.lock().tables;
+        for name in names {
+            if let Some(observed) = tables.get_mut(name) {
+                observed.verdict.clone_from(&unknown);
+            }
+        }
+    }
+
+    pub fn forget_verdicts(&self) {
+        let unknown = no_verdict();
+        for observed in self.0.lock().tables.values_mut() {
+            observed.verdict.clone_from(&unknown);
         }
     }
 
@@ -112,6 +141,15 @@ impl TableStats {
     }
 }
 
+fn now() -> String {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    rfc3339(u64::try_from(elapsed.as_millis()).unwrap_or_default())
+}
+
+fn no_verdict() -> LastVerdict {
+    LastVerdict::unknown(&now())
+}
+
 /// The statistics of all jobs on this peer. Those of a job remain until their last clone is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct TableStatsByJob(Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>);
@@ -132,6 +170,7 @@ impl TableStatsByJob {
             })))
         });
         stats.0.lock().status = Some(status);
+        stats.forget_verdicts();
         let mut jobs = self.0.lock();
         jobs.retain(|_, known| known.strong_count() > 0);
         jobs.insert(job.clone(), Arc::downgrade(&stats.0));

@@ -115,6 +115,9 @@ pub struct ChangedRows {
     /// One of the differing rows (the last in order of table and key), described as in `peer verify`. `None` if no row differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_difference: Option<Redactable>,
+    /// The source tables of the differing rows. Known only to the peer of the sink task.
+    #[serde(skip)]
+    pub differing_tables: BTreeSet<TableName>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,6 +204,7 @@ impl KnownResults {
             ..last
         });
         report.changed.differences = self.differing.len() as u64;
+        report.changed.differing_tables = self.differing.iter().map(|(table, _)| table.clone()).collect();
         report.changed.last_difference = self
             .differing
             .last()

@@ -13,29 +13,44 @@ pub struct DatedVerdict {
     pub at: String,
 }
 
-impl DatedVerdict {
-    /// Returns `None` if the comparison says nothing new about the table: it found no difference, and either read only a part of the
-    /// table on purpose, or was interrupted.
-    pub fn of_table(table: &TableResult, report: &VerifyReport, now: &str) -> Option<Self> {
-        let request = &report.order;
-        let verdict = Verdict::of_table(table, request);
-        let has_ended = table.is_done || table.failure.is_some() || table.left_out.is_some();
-        let is_conclusive = verdict == Verdict::Different || (has_ended && request.reads_all_rows());
-        let at = if verdict == Verdict::Different {
-            now
-        } else {
-            &report.started_at
-        };
-        is_conclusive.then(|| Self {
-            verdict,
-            at: at.to_owned(),
-        })
+/// The last verdict on one table. It stands only while nothing but row changes has happened to the table since its comparison began.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastVerdict {
+    /// RFC 3339, UTC.
+    valid_since: String,
+    last: Option<DatedVerdict>,
+}
+
+impl LastVerdict {
+    /// Returns no verdict, and ignores all comparisons that began before `now` (RFC 3339, UTC).
+    pub fn unknown(now: &str) -> Self {
+        Self {
+            valid_since: now.to_owned(),
+            last: None,
+        }
     }
 
-    /// Returns the verdict with the later date.
-    #[must_use]
-    pub fn or_later(self, other: Option<Self>) -> Self {
-        other.filter(|other| other.at > self.at).unwrap_or(self)
+    pub fn get(&self) -> Option<&DatedVerdict> {
+        self.last.as_ref()
+    }
+
+    /// Takes in what `report` has found until `now`. A comparison that found no difference says nothing if it read only a part of the
+    /// table on purpose, or was interrupted.
+    pub fn record(&mut self, table: &TableResult, report: &VerifyReport, now: &str) {
+        let verdict = Verdict::of_table(table, &report.order);
+        let has_ended = table.is_done || table.failure.is_some() || table.left_out.is_some();
+        let at = match verdict {
+            _ if report.started_at < self.valid_since => return,
+            Verdict::Different => now,
+            _ if has_ended && report.order.reads_all_rows() => &report.started_at,
+            _ => return,
+        };
+        if self.last.as_ref().is_none_or(|last| last.at.as_str() <= at) {
+            self.last = Some(DatedVerdict {
+                verdict,
+                at: at.to_owned(),
+            });
+        }
     }
 }
 
@@ -44,46 +59,43 @@ mod tests {
     use super::*;
     use crate::verify::report::VerifyRequest;
 
-    #[test]
-    fn p9_long_comparison_does_not_hide_a_difference_that_was_found_meanwhile() {
-        let table = TableResult {
-            is_done: true,
-            ..TableResult::default()
-        };
-        let report = VerifyReport {
-            started_at: "1".into(),
-            ..VerifyReport::default()
-        };
-        let equal = DatedVerdict::of_table(&table, &report, "3").unwrap();
-        assert_eq!(equal.at, "1");
-        let different = DatedVerdict {
-            verdict: Verdict::Different,
-            at: "2".into(),
-        };
-        assert_eq!(equal.or_later(Some(different.clone())), different);
-    }
-
-    #[test]
-    fn p9_only_a_comparison_of_all_rows_makes_a_table_equal() {
-        let verdict = |is_done, differences, one_of| {
+    /// Each comparison is its start, its end, whether it finished the table, its differences, and `VerifyRequest::one_of`.
+    fn verdict_after(comparisons: &[(&str, &str, bool, u64, u64)]) -> Option<(Verdict, String)> {
+        let mut last = LastVerdict::unknown("2");
+        for &(started_at, now, is_done, differences, one_of) in comparisons {
             let table = TableResult {
                 is_done,
                 differences,
                 ..TableResult::default()
             };
-            let request = VerifyRequest {
-                one_of,
-                ..VerifyRequest::default()
-            };
             let report = VerifyReport {
-                order: request,
+                order: VerifyRequest {
+                    one_of,
+                    ..VerifyRequest::default()
+                },
+                started_at: started_at.into(),
                 ..VerifyReport::default()
             };
-            DatedVerdict::of_table(&table, &report, "now").map(|dated| dated.verdict)
-        };
-        assert_eq!(verdict(true, 0, 1), Some(Verdict::Equal));
-        assert_eq!(verdict(true, 0, 10), None);
-        assert_eq!(verdict(false, 0, 1), None);
-        assert_eq!(verdict(false, 1, 10), Some(Verdict::Different));
+            last.record(&table, &report, now);
+        }
+        last.get().map(|dated| (dated.verdict, dated.at.clone()))
+    }
+
+    #[test]
+    fn p9_only_a_comparison_of_all_rows_makes_a_table_equal() {
+        assert_eq!(verdict_after(&[("3", "9", true, 0, 1)]), Some((Verdict::Equal, "3".into())));
+        assert_eq!(verdict_after(&[("3", "9", true, 0, 10)]), None);
+        assert_eq!(verdict_after(&[("3", "9", false, 0, 1)]), None);
+        assert_eq!(
+            verdict_after(&[("3", "9", false, 1, 10)]),
+            Some((Verdict::Different, "9".into()))
+        );
+    }
+
+    #[test]
+    fn p9_comparison_that_began_earlier_overrides_nothing() {
+        assert_eq!(verdict_after(&[("1", "9", true, 0, 1)]), None);
+        let different_meanwhile = [("4", "5", true, 1, 1), ("3", "9", true, 0, 1)];
+        assert_eq!(verdict_after(&different_meanwhile), Some((Verdict::Different, "5".into())));
     }
 }

@@ -53,7 +53,7 @@ pub(super) async fn change_schema(
         .refresh_tables(&tables.changed().map(|(at, _)| at).collect::<Vec<_>>())
         .await?;
     pipeline.meter().set_activity(None);
-    pipeline.meter().schema_changed(&ddl.gtid);
+    pipeline.meter().schema_changed(ddl);
     pipeline.report_scope();
     let mut added = TransactionSet::default();
     if pipeline.progress().executed.contains(&ddl.gtid) {
