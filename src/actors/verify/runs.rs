@@ -612,6 +612,9 @@ async fn run(
         }
         report.send_modify(|report| report.seen_at = Some(peer.now_rfc3339()));
         let so_far = report.borrow().clone();
+        if !is_preview {
+            findings::record_verdicts(&peer, job, &so_far);
+        }
         store_report(&target, job, &so_far).await;
     };
     let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name, &order).await;

@@ -51,7 +51,7 @@ export function verificationSection(job, page) {
   if (!data) return nothing;
   const { report } = data;
   if (isRunning(report)) page.queries.read(path);
-  const isSuperseded = report?.is_done && unrepairedTables(job, report, page)?.length === 0;
+  const isSuperseded = report?.is_done && reportedTables(report).length > 0 && job.comparison !== 'differs';
   const body = html`<div class="verification">
     ${isSuperseded ? html`<p class="advice">${say('verify.superseded')}</p>` : nothing}
     ${report ? html`<div class=${isSuperseded ? 'stale' : ''}>${results(report, data.table_verdicts)}</div>` : html`<p>${say('verify.never')}</p>`}
