@@ -1,16 +1,17 @@
 //! docs/algorithms/copy.md where the server itself is in the way: a commit held by semi-synchronous replication, foreign keys that are
-//! not logged, and an address that leads to another server while a chunk is open.
+//! not logged, an address that leads to another server while a chunk is open, and an interrupted query.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use mysql_async::prelude::Queryable;
 use peer_mysql::activity::Process;
 use peer_mysql::error::Error;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::source::chunks::{KeyRange, ReadOutcome};
+use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome};
 use peer_mysql::stages::ChunkTasks;
 use peer_schema::sql::name::TableName;
 use support::copy::{CopyFixture, scan_request};
@@ -281,4 +282,55 @@ async fn server_change_is_detected_on_reconnect() {
         .await
         .expect_err("the connection leads to another server");
     assert!(is_of_another_server(&error), "{error}");
+}
+
+/// Interrupts the query for the fixture's rows once, as a shutdown would, unless `reading` ends first.
+async fn interrupt<T>(fixture: &CopyFixture, reading: impl Future<Output = Result<T, Error>>) {
+    let source = servers().source;
+    let is_read = |process: &Process| {
+        process.command == "Execute"
+            && process.statement.contains(&fixture.schema.base)
+            && process.statement.contains("JSON_TABLE")
+    };
+    let mut conn = source.conn().await;
+    let killing = async {
+        let reader = until_async("the read", Duration::from_secs(20), || async {
+            source.sessions(is_read).await.pop()
+        })
+        .await;
+        // The statement fails if the reader has just finished and disconnected.
+        drop(conn.query_drop(format!("KILL QUERY {reader}")).await);
+        std::future::pending().await
+    };
+    let outcome = tokio::select! {
+        outcome = reading => outcome,
+        never = killing => never,
+    };
+    if let Err(error) = outcome {
+        assert!(error.is_connection_gone(), "{error}");
+    }
+}
+
+/// The server may send one more row before the error, without the types of its JSON values. That happens if it is interrupted while it
+/// prints a document, so the documents are long, and there are many attempts.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
+async fn interrupted_read_of_json_is_not_reported_as_a_bad_row() {
+    let rows: Vec<String> = (0..100)
+        .map(|id| format!("({id}, JSON_ARRAY(REPEAT('x', 500000)))"))
+        .collect();
+    let fixture = CopyFixture::new("interrupted", "id INT PRIMARY KEY, j JSON", &[&rows.join(", ")]).await;
+    for _ in 0..20 {
+        let mut chunks = ChunkReader::open(&with_connector(&fixture.source)).await.expect("connects");
+        interrupt(&fixture, chunks.read(&fixture.table, &KeyRange::default(), u64::MAX)).await;
+
+        let request = scan_request(fixture.source.clone(), fixture.chunks.server_uuid(), &fixture.table);
+        let (pieces, mut receiver) = tokio::sync::mpsc::channel(1);
+        let receiving = async move {
+            while let Some(outcome) = receiver.recv().await
+                && !matches!(outcome, ReadOutcome::Piece(piece) if piece.is_last)
+            {}
+        };
+        interrupt(&fixture, async { tokio::join!(request.run(pieces), receiving).0 }).await;
+    }
 }

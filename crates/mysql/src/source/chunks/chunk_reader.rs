@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, ServerError, Value};
+use mysql_async::{BinaryProtocol, Conn, QueryResult, ServerError, Value};
 use peer_replication::copy::{ReadRows, ScanPiece, ScanView};
 use peer_replication::job::ThreadLimit;
 use peer_replication::redactable;
@@ -520,12 +520,32 @@ async fn encode_rows(
     let mut result = conn.exec_iter(sql, ()).await?;
     while let Some(row) = result.next().await? {
         let values = row.unwrap();
-        match encoder.encode(&values).map(|row| visit(row, &values)) {
+        match encode_streamed(encoder, &values, &mut result)
+            .await?
+            .map(|row| visit(row, &values))
+        {
             Ok(true) => {}
             ended => return Ok(ended),
         }
     }
     Ok(Ok(true))
+}
+
+/// Encodes the row that `result` has just returned. If the inner result is an error, `result` must not be read further.
+///
+/// # Errors
+/// The query was interrupted, for example by a shutdown. MySQL may then send one more row before the error, with NULL for the subqueries
+/// that select the types of JSON values. A row is therefore reported as invalid only if no error follows it.
+pub(super) async fn encode_streamed(
+    encoder: &mut RowEncoder<'_>,
+    values: &[Value],
+    result: &mut QueryResult<'_, '_, BinaryProtocol>,
+) -> mysql_async::Result<Result<Row, CanonicalError>> {
+    let encoded = encoder.encode(values);
+    if encoded.is_err() {
+        result.next().await?;
+    }
+    Ok(encoded)
 }
 
 pub(super) async fn connect(spec: &Database) -> Result<Session, Error> {

@@ -130,7 +130,7 @@ impl ScanRequest {
                     drop(out.send(ReadOutcome::Piece(std::mem::take(&mut piece))).await);
                     bytes = 0;
                 }
-                let row = match encoder.encode(&values.unwrap()) {
+                let row = match chunk_reader::encode_streamed(&mut encoder, &values.unwrap(), &mut result).await? {
                     Ok(row) => row,
                     Err(error) => return Ok(Err(Error::bad_row(&table.name, error))),
                 };
