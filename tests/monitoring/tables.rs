@@ -101,8 +101,8 @@ fn p9_verdict_ends_with_anything_but_row_changes() {
     cluster.on_source(&["UPDATE {}.unchanged SET v = 'y'"]);
     cluster.await_state("paused");
     assert_eq!(
-        tables(&cluster, &[]).unwrap()[0],
-        json!(["unchanged", "paused", 1, 0, 0, null])
+        tables(&cluster, &["--filter", ".unchanged"]).unwrap(),
+        json!([["unchanged", "paused", 1, 0, 0, null]])
     );
 }
 
