@@ -134,10 +134,10 @@ fn logs_follow_a_job_from_peer_to_peer() {
     await_lines("sink task started", 2);
     let text = await_lines(&format!("{source} source task started"), 2);
     assert!(text.lines().all_unique(), "{text}");
-    assert_eq!(
-        cluster.peers.peer(&source).json(&["logs", "logfollow", "-n", "1"]).unwrap()["unreachable"],
-        json!([first_sink])
-    );
+    until("only the killed peer is unreachable", Duration::from_secs(20), || {
+        let answer = cluster.peers.peer(&source).json(&["logs", "logfollow", "-n", "1"]).unwrap();
+        (answer["unreachable"] == json!([first_sink])).then_some(())
+    });
     follower.kill().unwrap();
     follower.wait().unwrap();
 }

@@ -276,6 +276,9 @@ async fn tokens_can_be_added_after_a_revoked_key_filled_the_table_with_removed_o
 
     peers.peer("one").json(&["node", "revoke", "lost", "--force"]).unwrap();
     for name in ["one", "two"] {
+        until("the revocation has arrived", Duration::from_secs(20), || {
+            revoked_names(peers.peer(name)).contains(&"lost".to_owned()).then_some(())
+        });
         peers.peer(name).json(&["token", "add", name, "--role", "viewer"]).unwrap();
     }
 }

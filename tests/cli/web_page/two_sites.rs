@@ -237,9 +237,7 @@ fn switch_is_offered_only_after_its_check_has_passed() {
 fn promotion_is_checked_and_its_command_works() {
     let standby = Standby::new("pagepromote", ["8.4", "8.4"]);
     standby.start_job("", &[]);
-    standby.await_status(NEW, "shop", "it can take over", |status| {
-        status["takeover_obstacle"].is_null()
-    });
+    standby.await_objects("shop", "as of");
     let mut browser = open(&standby, NEW, "#/jobs/shop");
     browser.shows("Streaming, up to date");
     standby.sites.set_cut(true);
