@@ -4,6 +4,7 @@
 //! to handle schema changes and indexes. `peer_mysql` and `peer_kafka` implement [`Sink`]; the tests add a third sink that writes
 //! lines to a file. One call applies a whole stream, so there is no dynamic dispatch per row.
 
+mod job_registry;
 mod live_limits;
 mod meter;
 mod series;

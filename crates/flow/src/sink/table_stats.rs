@@ -5,7 +5,7 @@
 //! peer. A verdict survives only row changes: a restart, an error, a conflict, a copy and a schema change all end it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
@@ -18,6 +18,8 @@ use peer_replication::verify::{LastVerdict, VerifyReport};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableKind, TableSchema};
 use tokio::sync::watch;
+
+use crate::sink::job_registry::JobRegistry;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedTable {
@@ -152,7 +154,7 @@ fn no_verdict() -> LastVerdict {
 
 /// The statistics of all jobs on this peer. Those of a job remain until their last clone is dropped.
 #[derive(Clone, Debug, Default)]
-pub struct TableStatsByJob(Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>);
+pub struct TableStatsByJob(JobRegistry<Mutex<State>>);
 
 impl TableStatsByJob {
     /// Returns the statistics for a starting sink. They continue from `earlier`, or else begin at `now_ms`.
@@ -171,13 +173,11 @@ impl TableStatsByJob {
         });
         stats.0.lock().status = Some(status);
         stats.forget_verdicts();
-        let mut jobs = self.0.lock();
-        jobs.retain(|_, known| known.strong_count() > 0);
-        jobs.insert(job.clone(), Arc::downgrade(&stats.0));
+        self.0.insert(job, &stats.0);
         stats
     }
 
     pub fn get(&self, job: &JobId) -> Option<TableStats> {
-        self.0.lock().get(job)?.upgrade().map(TableStats)
+        self.0.get(job).map(TableStats)
     }
 }

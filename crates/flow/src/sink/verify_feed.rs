@@ -5,7 +5,7 @@
 //! comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,6 +17,8 @@ use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+use crate::sink::job_registry::JobRegistry;
 
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
@@ -173,7 +175,7 @@ impl VerifyFeed {
 /// The feeds of all sinks that run on this peer.
 #[derive(Clone, Debug, Default)]
 pub struct VerifyFeeds {
-    feeds: Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>,
+    feeds: JobRegistry<Mutex<State>>,
     begun: Arc<Notify>,
 }
 
@@ -181,24 +183,19 @@ impl VerifyFeeds {
     /// Creates the feed for a starting sink. The feed stays registered until its last clone is dropped.
     pub fn begin(&self, job: &JobId) -> VerifyFeed {
         let feed = VerifyFeed::default();
-        let mut feeds = self.feeds.lock();
-        feeds.retain(|_, known| known.strong_count() > 0);
-        feeds.insert(job.clone(), Arc::downgrade(&feed.state));
+        self.feeds.insert(job, &feed.state);
         self.begun.notify_waiters();
         feed
     }
 
     /// Returns the jobs whose sinks are running on this peer.
     pub fn jobs(&self) -> Vec<JobId> {
-        let feeds = self.feeds.lock();
-        let running = feeds.iter().filter(|(_, known)| known.strong_count() > 0);
-        running.map(|(job, _)| job.clone()).collect()
+        self.feeds.jobs()
     }
 
     /// Returns the feed of the job's sink; `None` if that sink is not running on this peer.
     pub fn get(&self, job: &JobId) -> Option<VerifyFeed> {
-        let state = self.feeds.lock().get(job)?.upgrade()?;
-        Some(VerifyFeed { state })
+        self.feeds.get(job).map(|state| VerifyFeed { state })
     }
 
     /// Waits until the job's sink runs on this peer, has created its tables, and `is_reached` accepts the tables that still lack
