@@ -320,7 +320,7 @@ async fn handle_request(request: Request, sender: &NodeId, key: &Introducer, own
             after_us,
             count as usize,
         ))),
-        Request::ListSecrets => Response::SecretsListed(Json::new(login_secrets::local_secrets(own.me()).await)),
+        Request::ListSecrets => Response::SecretsListed(Json::new(login_secrets::local_secrets(own.me()).await?)),
         Request::Status { job } => Response::Status(Json::new(own.reports().answer(&job).await?)),
     })
 }

@@ -433,3 +433,17 @@ fn short_mask_key_is_not_stored() {
     let stored = secret("set pii --for 127.0.0.1:1 --use mask", "0123456789abcdef");
     assert!(stored.status.success(), "{stored:?}");
 }
+
+#[test]
+#[ignore = "starts real peers"]
+fn unreadable_secrets_are_not_listed_as_none() {
+    let peers = PeerGroup::in_two_sites("nosecrets", 1, 1);
+    let broken = &peers.members[1];
+    let folder = broken.data_dir().join("secrets");
+    drop(fs::remove_dir_all(&folder));
+    fs::write(&folder, "not a folder").unwrap();
+    for peer in &peers.members {
+        let answer = peer.json(&["cluster", "databases", "--secrets"]).unwrap();
+        assert!(answer["unreachable"].to_string().contains(&broken.name), "{answer}");
+    }
+}

@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use peer_cluster::membership::member::Member;
+use peer_flow::join::unwrap_join;
+use peer_replication::diagnostic::Diagnostic;
 use peer_replication::secret::{LoginSecret, SecretUse};
 use tokio::task::spawn_blocking;
 
@@ -13,10 +15,10 @@ use crate::transport::message::{Request, Response};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns `None` if the member does not respond.
+/// Returns `None` if the member does not respond, or cannot read its secrets folder.
 pub(crate) async fn ask(me: &PeerContext, member: &Member) -> Option<Vec<LoginSecret>> {
     if member.is_self {
-        return Some(local_secrets(me).await);
+        return local_secrets(me).await.ok();
     }
     match me.request(&member.id, &Request::ListSecrets, RESPONSE_TIMEOUT).await? {
         Response::SecretsListed(secrets) => Some(secrets.into_inner()),
@@ -25,11 +27,12 @@ pub(crate) async fn ask(me: &PeerContext, member: &Member) -> Option<Vec<LoginSe
 }
 
 /// Secrets that cannot be used are omitted; `peer secret list` says why.
-pub(crate) async fn local_secrets(me: &PeerContext) -> Vec<LoginSecret> {
+///
+/// # Errors
+/// The secrets folder cannot be read.
+pub(crate) async fn local_secrets(me: &PeerContext) -> Result<Vec<LoginSecret>, Diagnostic> {
     let store = me.connector().secrets().clone();
-    let Ok(Ok(listed)) = spawn_blocking(move || store.list()).await else {
-        return Vec::new();
-    };
+    let listed = unwrap_join(spawn_blocking(move || store.list()).await).map_err(|error| error.fault("the secrets folder"))?;
     let usable = listed.into_iter().filter(|secret| secret.problem.is_none());
     let logins = usable.map(|secret| LoginSecret {
         uses: [SecretUse::Read, SecretUse::Write]
@@ -39,5 +42,5 @@ pub(crate) async fn local_secrets(me: &PeerContext) -> Vec<LoginSecret> {
         name: secret.name,
         endpoints: secret.endpoints,
     });
-    logins.filter(|secret| !secret.uses.is_empty()).collect()
+    Ok(logins.filter(|secret| !secret.uses.is_empty()).collect())
 }

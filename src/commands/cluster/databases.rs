@@ -217,7 +217,11 @@ impl ResponseText for DatabasesView {
             );
         }
         if !self.unreachable.is_empty() {
-            let _ = writeln!(text, "No answer from {}.", self.unreachable.join(", "));
+            let _ = writeln!(
+                text,
+                "The secrets on {} could not be listed; run `peer secret list` there.",
+                self.unreachable.join(", ")
+            );
         }
         text
     }

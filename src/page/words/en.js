@@ -405,7 +405,7 @@ export default {
     'To create new accounts with the least privileges instead, run `peer init` and `peer grants --apply` first. Their secrets then appear here.',
   'new.no_login':
     'None of your jobs uses such a secret in this site. Only an admin can submit the first job for a pair of databases.',
-  'new.unreachable': 'No answer from {peers}: the secrets stored there are not listed.',
+  'new.unreachable': 'The secrets on {peers} could not be listed.',
   'new.test': 'Test both connections',
   'new.testing': 'Testing…',
   'new.connected.source': '{peer} logged in to the source, {endpoint}.',

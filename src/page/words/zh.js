@@ -389,7 +389,7 @@ export default {
   'new.store': '此处不输入密码。请在 {site} 的每个节点上执行以下命令来保存密码：',
   'new.create': '如需新建最小权限账号，请先执行 `peer init` 和 `peer grants --apply`，其凭据随后会出现在此处。',
   'new.no_login': '您的任务在该站点没有使用相应的凭据。一对数据库的第一个任务只能由管理员提交。',
-  'new.unreachable': '{peers} 无响应，其上的凭据未列出。',
+  'new.unreachable': '无法列出 {peers} 上的凭据。',
   'new.test': '测试两端连接',
   'new.testing': '测试中…',
   'new.connected.source': '{peer} 已登录源端 {endpoint}。',
