@@ -157,7 +157,7 @@ mod tests {
         let headings: Vec<&str> = text.lines().filter(|line| line.ends_with(':')).collect();
         assert_eq!(headings[0], "Common commands:");
         assert!(text.split("\n\n").all(|section| section.lines().count() <= 10), "{text}");
-        assert!(text.lines().count() <= 64, "{text}");
+        assert!(text.lines().count() <= 62, "{text}");
         for command in definition().get_subcommands() {
             assert_eq!(text.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{command}");
         }

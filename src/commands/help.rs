@@ -17,8 +17,10 @@ const NAME_WIDTH: usize = 11;
 const SECTIONS: &[(&str, &str)] = &[
     ("Common commands", "copy submit status jobs members pause resume verify"),
     ("Prepare a job", "init convert grants browse check plan"),
-    ("Change a job", "set revert restart move stop purge"),
-    ("Change the primary", "switch promote rejoin"),
+    (
+        "Change a job or the primary",
+        "set revert restart move stop purge switch promote rejoin",
+    ),
     (
         "Inspect and repair a job",
         "show logs history wait conflicts resolve skip resync",
