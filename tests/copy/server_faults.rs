@@ -285,7 +285,7 @@ async fn server_change_is_detected_on_reconnect() {
 }
 
 /// Interrupts the query for the fixture's rows once, as a shutdown would, unless `reading` ends first.
-async fn interrupt<T>(fixture: &CopyFixture, reading: impl Future<Output = Result<T, Error>>) {
+async fn interrupt<T>(fixture: &CopyFixture, reading: impl Future<Output = T>) -> T {
     let source = servers().source;
     let is_read = |process: &Process| {
         process.command == "Execute"
@@ -302,12 +302,9 @@ async fn interrupt<T>(fixture: &CopyFixture, reading: impl Future<Output = Resul
         drop(conn.query_drop(format!("KILL QUERY {reader}")).await);
         std::future::pending().await
     };
-    let outcome = tokio::select! {
+    tokio::select! {
         outcome = reading => outcome,
         never = killing => never,
-    };
-    if let Err(error) = outcome {
-        assert!(error.is_connection_gone(), "{error}");
     }
 }
 
@@ -320,9 +317,14 @@ async fn interrupted_read_of_json_is_not_reported_as_a_bad_row() {
         .map(|id| format!("({id}, JSON_ARRAY(REPEAT('x', 500000)))"))
         .collect();
     let fixture = CopyFixture::new("interrupted", "id INT PRIMARY KEY, j JSON", &[&rows.join(", ")]).await;
+    let (mut interrupted_chunks, mut interrupted_scans) = (0, 0);
     for _ in 0..20 {
         let mut chunks = ChunkReader::open(&with_connector(&fixture.source)).await.expect("connects");
-        interrupt(&fixture, chunks.read(&fixture.table, &KeyRange::default(), u64::MAX)).await;
+        let outcome = interrupt(&fixture, chunks.read(&fixture.table, &KeyRange::default(), u64::MAX)).await;
+        interrupted_chunks += u32::from(matches!(
+            outcome.expect("an interrupted chunk is read again"),
+            ReadOutcome::TooLarge
+        ));
 
         let request = scan_request(fixture.source.clone(), fixture.chunks.server_uuid(), &fixture.table);
         let (pieces, mut receiver) = tokio::sync::mpsc::channel(1);
@@ -331,6 +333,11 @@ async fn interrupted_read_of_json_is_not_reported_as_a_bad_row() {
                 && !matches!(outcome, ReadOutcome::Piece(piece) if piece.is_last)
             {}
         };
-        interrupt(&fixture, async { tokio::join!(request.run(pieces), receiving).0 }).await;
+        if let (Err(error), ()) = interrupt(&fixture, async { tokio::join!(request.run(pieces), receiving) }).await {
+            assert!(error.is_connection_gone(), "{error}");
+            interrupted_scans += 1;
+        }
     }
+    println!("interrupted {interrupted_chunks} chunks and {interrupted_scans} scans");
+    assert!(interrupted_chunks > 0 && interrupted_scans > 0);
 }

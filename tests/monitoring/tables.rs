@@ -107,6 +107,25 @@ fn p9_verdict_ends_with_anything_but_row_changes() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
+fn p9_running_verification_replaces_an_earlier_equal() {
+    let cluster = TestCluster::streaming("tablerunning", &["a", "b"]);
+    write_changes(&cluster);
+    cluster.await_equal(Duration::from_secs(60));
+    cluster.job_command("verify");
+    cluster.on_target(&["INSERT INTO {}.a VALUES (9, 'x')"]);
+    // At this rate, `b` takes minutes.
+    let mut command = cluster.peers.any().command(&["verify", "tablerunning", "--rate", "100"]);
+    let mut verifying = command.spawn().unwrap();
+    until("`a` is different", Duration::from_secs(20), || {
+        (tables(&cluster, &["--filter", ".a"])?[0][5] == "different").then_some(())
+    });
+    assert_eq!(verifying.try_wait().unwrap(), None);
+    verifying.kill().unwrap();
+    verifying.wait().unwrap();
+}
+
+#[test]
 #[ignore = "needs Kafka"]
 fn tables_of_a_kafka_job_count_its_records() {
     let cluster = TestCluster::builder("tablekafka")
