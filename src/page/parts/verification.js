@@ -36,6 +36,10 @@ function unrepairedTables(job, report, page) {
   return differing && reportedTables(report).flatMap(({ source }) => (differing.includes(source) ? [source] : []));
 }
 
+/** Whether the job and its tables no longer have the report's differences. A dry run may never have recorded them there. */
+const isRepaired = (job, report, page) =>
+  report?.is_done && report.order.repair !== 'dry' && job.comparison !== 'differs' && unrepairedTables(job, report, page)?.length === 0;
+
 /** Resynchronizes the tables whose differing rows the page lists. */
 export function repairAction(job, page) {
   const report = page.queries.read(verificationPath(job), IDLE_FRESH_MS).data?.report;
@@ -51,7 +55,7 @@ export function verificationSection(job, page) {
   if (!data) return nothing;
   const { report } = data;
   if (isRunning(report)) page.queries.read(path);
-  const isSuperseded = report?.is_done && reportedTables(report).length > 0 && job.comparison !== 'differs';
+  const isSuperseded = isRepaired(job, report, page);
   const body = html`<div class="verification">
     ${isSuperseded ? html`<p class="advice">${say('verify.superseded')}</p>` : nothing}
     ${report ? html`<div class=${isSuperseded ? 'stale' : ''}>${results(report, data.table_verdicts)}</div>` : html`<p>${say('verify.never')}</p>`}

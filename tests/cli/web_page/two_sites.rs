@@ -150,6 +150,12 @@ fn differing_table_is_repaired_from_its_verification(standby: &Standby, browser:
         browser.until("!document.querySelector('dialog')");
     };
     standby.sites.on_site(NEW, &["DELETE FROM {}.orders WHERE item = 'tea'"]);
+    // The preview of a paused job opens no finding, but nothing has repaired its differences either.
+    standby.run(NEW, &["pause", "shop"]);
+    assert!(standby.try_run(NEW, &["verify", "shop", "--repair", "dry"]).is_err());
+    assert!(!browser.shows("1 row differs").contains("Verify again to confirm"));
+    standby.run(NEW, &["resume", "shop"]);
+    browser.shows("Streaming, up to date");
     verify(browser);
     shows_table(browser, "orders streaming .* different");
     browser.press("Resynchronize");
