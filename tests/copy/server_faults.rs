@@ -320,11 +320,11 @@ async fn interrupted_read_of_json_is_not_reported_as_a_bad_row() {
     let (mut interrupted_chunks, mut interrupted_scans) = (0, 0);
     for _ in 0..20 {
         let mut chunks = ChunkReader::open(&with_connector(&fixture.source)).await.expect("connects");
-        let outcome = interrupt(&fixture, chunks.read(&fixture.table, &KeyRange::default(), u64::MAX)).await;
-        interrupted_chunks += u32::from(matches!(
-            outcome.expect("an interrupted chunk is read again"),
-            ReadOutcome::TooLarge
-        ));
+        match interrupt(&fixture, chunks.read(&fixture.table, &KeyRange::default(), u64::MAX)).await {
+            Ok(outcome) => interrupted_chunks += u32::from(outcome == ReadOutcome::TooLarge),
+            // A late KILL hits the query for the high mark.
+            Err(error) => assert!(error.is_connection_gone(), "{error}"),
+        }
 
         let request = scan_request(fixture.source.clone(), fixture.chunks.server_uuid(), &fixture.table);
         let (pieces, mut receiver) = tokio::sync::mpsc::channel(1);
