@@ -108,6 +108,42 @@ fn p9_verdict_ends_with_anything_but_row_changes() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p9_difference_does_not_pass_to_the_next_table_of_that_name() {
+    let names = ["a", "b", "dropped", "kept"];
+    let cluster = TestCluster::streaming("tablenames", &names);
+    for name in ["a", "dropped", "kept"] {
+        cluster.on_target(&[&format!("INSERT INTO {{}}.{name} VALUES (9, 'x')")]);
+    }
+    assert!(cluster.try_cli(&["verify", "tablenames"]).is_err());
+    cluster.on_source(&[
+        "RENAME TABLE {}.a TO {}.t, {}.b TO {}.a, {}.t TO {}.b",
+        "DROP TABLE {}.dropped",
+        "CREATE TABLE {}.dropped LIKE {}.a",
+    ]);
+    cluster.await_caught_up(&["a", "dropped"]);
+    let row = |name: &str, verdict: Value| json!([name, "streaming", 0, 0, 0, verdict]);
+    let others = names[..3].iter().map(|name| row(name, Value::Null));
+    await_tables(
+        &cluster,
+        &[row("kept", json!("different"))].into_iter().chain(others).collect(),
+    );
+
+    let resync = |table: &str, version: u64| {
+        cluster.cli(&["resync", "tablenames", "--table", &cluster.expand(table), "--yes"]);
+        cluster.await_status("the resync has ended", |status| {
+            status["version"] == version && status["caught_up"] == true
+        })
+    };
+    resync("{}.a", 2);
+    resync("{}.dropped", 3);
+    assert_eq!(resync("{}.kept", 4)["comparison"], "differs", "`b` still has the row");
+    resync("{}.b", 5);
+    cluster.job_command("verify");
+    cluster.await_status("no difference is left", |status| status["comparison"].is_null());
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p9_running_verification_replaces_an_earlier_equal() {
     let cluster = TestCluster::streaming("tablerunning", &["a", "b"]);
     write_changes(&cluster);

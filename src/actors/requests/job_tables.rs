@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use peer_cluster::alert::OpenFindings;
 use peer_cluster::health::table_list::{TableList, TableQuery, TableRow, table_state};
-use peer_cluster::job_table::{JobRecord, Register};
+use peer_cluster::job_table::JobRecord;
 use peer_cluster::membership::member::name_of;
 use peer_flow::sink::ObservedTable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -14,6 +13,7 @@ use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::verify::findings;
 use crate::transport::message::{Request, Response};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ pub(crate) fn local_tables(peer: &PeerHandle, job: &JobName, query: &TableQuery)
     let phase = peer.view().summary(&record).phase;
     let continuous = peer.me().verify_feeds().get(&record.job_id()).and_then(|feed| feed.report());
     let changed = continuous.unwrap_or_default().changed;
-    let findings = OpenFindings::of(&record).unwrap_or_default();
+    let findings = findings::current(peer, &record.job_id());
     let row = |(name, table): (TableName, ObservedTable)| {
         let source = name.to_string();
         let differs_now = changed.differing_tables.contains(&name).then(|| DatedVerdict {

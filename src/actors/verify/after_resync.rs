@@ -19,13 +19,14 @@ use crate::actors::verify::runs::{begin, streaming_args};
 
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Does nothing until the job's sink on this peer has finished its resyncs. After a failure, it waits for `RETRY_DELAY`, because
+/// Closes nothing until the job's sink on this peer has finished its resyncs. After a failure, it waits for `RETRY_DELAY`, because
 /// the caller starts it again as soon as it returns.
 pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
     let Some(spec) = peer.record(&job.name).and_then(|record| record.job_spec()) else {
         return;
     };
     let scope = spec.scope();
+    findings::store_current(&peer, &job).await;
     if findings::has_copied(&peer, &job, &scope).await != Some(true) {
         return;
     }
@@ -37,8 +38,9 @@ pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
     }
     match compare_definitions(&peer, &job, &spec, &remaining).await {
         Ok(report) => {
+            let new_names = findings::new_names(&peer, &job);
             findings::update(&peer, &job, |open| {
-                open.replace_resynchronized(&before, &scope, &report, &peer.now_rfc3339())
+                open.replace_resynchronized(&before, &scope, &report, &peer.now_rfc3339(), &new_names)
             })
             .await;
         }

@@ -67,7 +67,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
         }
         let jobs = peer.me().verify_feeds().jobs();
         closing.retain(|job, task| jobs.contains(job) && !task.is_finished());
-        for job in jobs.iter().filter(|job| findings::current(&peer, job).verdict().is_some()) {
+        for job in jobs.iter().filter(|job| findings::stored(&peer, job).verdict().is_some()) {
             closing.entry(job.clone()).or_insert_with(|| {
                 spawn_for_job(
                     "continuous-verification",
@@ -145,7 +145,7 @@ impl ContinuousVerifier {
         let mut polls = ticker(POLL_INTERVAL);
         loop {
             polls.tick().await;
-            if findings::current(&self.peer, &self.job).verdict().is_none() {
+            if findings::stored(&self.peer, &self.job).verdict().is_none() {
                 self.known.send_modify(KnownResults::resolve_last_pass);
             }
             let now_ms = self.peer.wall_ms();

@@ -2,7 +2,7 @@
 
 mod after_resync;
 pub(crate) mod continuous;
-mod findings;
+pub(crate) mod findings;
 mod repair;
 pub(crate) mod runs;
 pub(crate) mod verifications;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use peer_replication::scope::{ALL_TABLES, JobScope};
-use peer_replication::verify::{DatedVerdict, Verdict, VerifyReport};
+use peer_replication::verify::{DatedVerdict, NewNames, Verdict, VerifyReport};
 use serde::{Deserialize, Serialize};
 
 use crate::job_table::register::Register;
@@ -13,6 +13,9 @@ use crate::job_table::register::Register;
 const TABLES_MAX: usize = 16;
 
 /// Any comparison can open a finding. Only a later comparison of the whole table, or a later resync, closes it.
+///
+/// When another table takes the name of one that differs, the finding joins the entry `ALL_TABLES`, so that the other table cannot close
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFindings {
     version: u64,
@@ -31,6 +34,22 @@ struct TableFinding {
     needs_definition_check: bool,
 }
 
+impl TableFinding {
+    /// Returns when another table took `name`, if that was after `since`. A mere failure to compare is not worth keeping apart from it.
+    fn lost_name_at<'a>(&self, name: &str, since: &str, new_names: &'a NewNames) -> Option<&'a String> {
+        let named_at = new_names.get(name)?;
+        (self.verdict == Verdict::Different && named_at.as_str() > since).then_some(named_at)
+    }
+
+    /// Keeps this finding open for as long as `other` would stay open.
+    fn merge(&mut self, other: Self) {
+        self.verdict = self.verdict.max(other.verdict);
+        self.found_at = other.found_at.max(self.found_at.clone());
+        self.resync_version = self.resync_version.max(other.resync_version);
+        self.needs_definition_check |= other.needs_definition_check;
+    }
+}
+
 impl OpenFindings {
     /// Returns the greatest verdict; `None` if no finding is open.
     pub fn verdict(&self) -> Option<Verdict> {
@@ -46,7 +65,7 @@ impl OpenFindings {
     }
 
     /// Takes in a comparison that has ended at `now` (RFC 3339, UTC), even if it ended early.
-    pub fn record(&mut self, report: &VerifyReport, now: &str) {
+    pub fn record(&mut self, report: &VerifyReport, now: &str, new_names: &NewNames) {
         self.tables.retain(|name, finding| {
             let is_compared = match report.tables.iter().find(|table| table.source == *name) {
                 Some(table) => table.is_complete() && report.order.reads_all_rows(),
@@ -62,12 +81,27 @@ impl OpenFindings {
                 continue;
             }
             let has_room = self.tables.len() < TABLES_MAX || self.tables.contains_key(&table.source);
-            let name = if has_room { &table.source } else { ALL_TABLES };
-            let finding = self.tables.entry(name.to_owned()).or_default();
-            finding.verdict = finding.verdict.max(verdict);
-            finding.needs_definition_check |= !table.definition_differences.is_empty() || table.failure.is_some();
-            finding.found_at = now.to_owned();
-            finding.resync_version = finding.resync_version.max(report.resync_version);
+            let finding = TableFinding {
+                verdict,
+                found_at: now.to_owned(),
+                resync_version: report.resync_version,
+                needs_definition_check: !table.definition_differences.is_empty() || table.failure.is_some(),
+            };
+            let has_name = finding.lost_name_at(&table.source, &report.started_at, new_names).is_none();
+            let name = if has_room && has_name { &table.source } else { ALL_TABLES };
+            self.tables.entry(name.to_owned()).or_default().merge(finding);
+        }
+    }
+
+    /// Moves the differences whose names now refer to other tables to the entry `ALL_TABLES`.
+    pub fn release_names(&mut self, new_names: &NewNames) {
+        for (mut name, mut finding) in std::mem::take(&mut self.tables) {
+            if let Some(lost_at) = finding.lost_name_at(&name, &finding.found_at, new_names) {
+                // A comparison that was running at that time may have missed the table under both of its names.
+                finding.found_at.clone_from(lost_at);
+                ALL_TABLES.clone_into(&mut name);
+            }
+            self.tables.entry(name).or_default().merge(finding);
         }
     }
 
@@ -88,11 +122,18 @@ impl OpenFindings {
 
     /// Replaces the findings of `resynchronized` tables with those of `report`, which has compared their definitions again. A finding
     /// that has changed since `before` stays.
-    pub fn replace_resynchronized(&mut self, before: &Self, scope: &JobScope, report: &VerifyReport, now: &str) {
+    pub fn replace_resynchronized(
+        &mut self,
+        before: &Self,
+        scope: &JobScope,
+        report: &VerifyReport,
+        now: &str,
+        new_names: &NewNames,
+    ) {
         let compared = before.resynchronized(scope);
         self.tables
             .retain(|name, finding| !compared.contains(name) || before.tables.get(name) != Some(finding));
-        self.record(report, now);
+        self.record(report, now, new_names);
     }
 
     /// Returns the next version of the register; `None` if `change` changes nothing.
@@ -116,6 +157,7 @@ impl Register for OpenFindings {
 mod tests {
     use peer_replication::scope::selection::Selection;
     use peer_replication::verify::TableResult;
+    use peer_schema::sql::name::TableName;
 
     use super::*;
 
@@ -137,8 +179,39 @@ mod tests {
 
     fn different(tables: usize) -> OpenFindings {
         let mut findings = OpenFindings::default();
-        findings.record(&report(tables, 1, "1"), "2");
+        findings.record(&report(tables, 1, "1"), "2", &NewNames::new());
         findings
+    }
+
+    #[test]
+    fn p9_another_table_of_the_same_name_cannot_close_a_finding() {
+        let new_names = NewNames::from([("s.t0".to_owned(), "4".to_owned())]);
+        let mut renamed_afterwards = different(1);
+        renamed_afterwards.release_names(&new_names);
+        let mut renamed_meanwhile = OpenFindings::default();
+        renamed_meanwhile.record(&report(1, 1, "3"), "5", &new_names);
+        let resynced = JobScope::new(Vec::new(), Selection::default(), [("s.t0".to_owned(), 3)].into());
+        let mut clean_table = report(1, 0, "6");
+        clean_table.order.tables = vec![TableName::new("s", "t0")];
+
+        for mut findings in [renamed_afterwards, renamed_meanwhile] {
+            findings.close_resynchronized(&resynced);
+            findings.record(&clean_table, "7", &new_names);
+            findings.record(&report(1, 0, "3"), "7", &new_names);
+            assert_eq!(findings.verdict(), Some(Verdict::Different));
+            assert_eq!(findings.verdict_of("s.t0"), None);
+            findings.record(&report(1, 0, "8"), "9", &new_names);
+            assert_eq!(findings.verdict(), None);
+        }
+    }
+
+    #[test]
+    fn finding_keeps_a_name_that_its_table_had_before_the_comparison() {
+        let new_names = NewNames::from([("s.t0".to_owned(), "0".to_owned())]);
+        let mut findings = OpenFindings::default();
+        findings.record(&report(1, 1, "1"), "2", &new_names);
+        findings.release_names(&new_names);
+        assert_eq!(findings, different(1));
     }
 
     #[test]
@@ -147,7 +220,7 @@ mod tests {
             let mut findings = different(1);
             let mut clean = report(1, 0, "3");
             change(&mut clean);
-            findings.record(&clean, "4");
+            findings.record(&clean, "4", &NewNames::new());
             findings.verdict()
         };
         assert_eq!(verdict_after(|_| {}), None);
@@ -172,18 +245,18 @@ mod tests {
             report
         };
         let mut before = OpenFindings::default();
-        before.record(&definitions(1, 2), "2");
+        before.record(&definitions(1, 2), "2", &NewNames::new());
         before.close_resynchronized(&scope);
         assert_eq!(before.resynchronized(&scope), ["s.t0"]);
         let compared = |mut findings: OpenFindings, differences| {
-            findings.replace_resynchronized(&before, &scope, &definitions(differences, 3), "4");
+            findings.replace_resynchronized(&before, &scope, &definitions(differences, 3), "4", &NewNames::new());
             (findings.verdict(), findings.resynchronized(&scope).len())
         };
         assert_eq!(compared(before.clone(), 0), (None, 0));
         assert_eq!(compared(before.clone(), 1), (Some(Verdict::Different), 0));
 
         let mut found_meanwhile = before.clone();
-        found_meanwhile.record(&definitions(1, 2), "3");
+        found_meanwhile.record(&definitions(1, 2), "3", &NewNames::new());
         assert_eq!(compared(found_meanwhile, 0), (Some(Verdict::Different), 1));
     }
 

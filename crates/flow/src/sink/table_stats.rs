@@ -14,7 +14,7 @@ use peer_replication::ids::JobId;
 use peer_replication::job::{SinkStatus, TableCopyState};
 use peer_replication::stream::DdlStep;
 use peer_replication::text::wall_time::rfc3339;
-use peer_replication::verify::{LastVerdict, VerifyReport};
+use peer_replication::verify::{LastVerdict, NewNames, VerifyReport};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableKind, TableSchema};
 use tokio::sync::watch;
@@ -29,6 +29,8 @@ pub struct ObservedTable {
     pub verdict: LastVerdict,
     /// `None` unless the table is being copied or resynchronized.
     pub copy: Option<TableCopyState>,
+    /// When the name began to refer to this table, in RFC 3339, UTC. `None` for the sink's first tables.
+    named_at: Option<String>,
 }
 
 /// Clones refer to the same statistics.
@@ -40,6 +42,7 @@ struct State {
     since_ms: u64,
     /// By name on the source. `copy` is taken from `status` when the tables are read.
     tables: BTreeMap<TableName, ObservedTable>,
+    has_had_tables: bool,
     status: Option<watch::Receiver<SinkStatus>>,
 }
 
@@ -48,11 +51,14 @@ impl TableStats {
     pub(crate) fn set_tables(&self, tables: &[TableSchema], kind_of: impl Fn(&TableSchema) -> TableKind) {
         let state = &mut *self.0.lock();
         let unknown = no_verdict();
+        let named_now = state.has_had_tables.then(now);
+        state.has_had_tables |= !tables.is_empty();
         let mut before = std::mem::take(&mut state.tables);
         for table in tables {
             let target = table.target_name().clone();
-            let known = before.remove(&table.name).filter(|known| known.target == target);
-            let (changes, verdict) = known.map_or_else(
+            let known = before.remove(&table.name);
+            let named_at = known.as_ref().map_or(&named_now, |known| &known.named_at).clone();
+            let (changes, verdict) = known.filter(|known| known.target == target).map_or_else(
                 || (TableChanges::default(), unknown.clone()),
                 |known| (known.changes, known.verdict),
             );
@@ -62,6 +68,7 @@ impl TableStats {
                 changes,
                 verdict,
                 copy: None,
+                named_at,
             };
             state.tables.insert(table.name.clone(), observed);
         }
@@ -77,17 +84,23 @@ impl TableStats {
         }
     }
 
-    /// Call it before `set_tables`. A name that a table has given up may now belong to another table, so it also loses its counts.
+    /// Call it before `set_tables`. A name that may now refer to another table also loses its counts.
     pub(crate) fn schema_changed(&self, steps: &[DdlStep]) {
         for step in steps {
             self.forget_verdicts_of(step.tables());
-            if let DdlStep::Rename { moved, .. } = step {
+            if let DdlStep::Rename { .. } | DdlStep::Exchange { .. } | DdlStep::Drop { .. } | DdlStep::Replace { .. } = step {
                 let tables = &mut self.0.lock().tables;
-                for (name, _) in moved {
+                for name in step.tables() {
                     tables.remove(name);
                 }
             }
         }
+    }
+
+    pub fn new_names(&self) -> NewNames {
+        let state = self.0.lock();
+        let dated = |(name, table): (&TableName, &ObservedTable)| table.named_at.clone().map(|at| (name.to_string(), at));
+        state.tables.iter().filter_map(dated).collect()
     }
 
     /// Records what a comparison has found so far.

@@ -19,5 +19,5 @@ pub use request::{
     KEYS_MAX, ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, TableSummary, query_timeout,
 };
 pub use suspects::{DifferenceKind, RowDifference, Suspects};
-pub use table_verdict::{DatedVerdict, LastVerdict};
+pub use table_verdict::{DatedVerdict, LastVerdict, NewNames};
 pub use verdict::Verdict;

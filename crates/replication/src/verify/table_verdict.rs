@@ -1,9 +1,15 @@
 //! The result of a table's last comparison, as `peer status JOB --tables` shows it.
 
+use std::collections::HashMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::verify::report::{TableResult, VerifyReport};
 use crate::verify::verdict::Verdict;
+
+/// For each table that was created, renamed or replaced while the sink ran on this peer, when it got its name (RFC 3339, UTC). The key
+/// is `schema.table` on the source. An earlier verdict under that name is about another table.
+pub type NewNames = HashMap<String, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatedVerdict {
