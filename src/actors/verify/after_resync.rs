@@ -19,8 +19,8 @@ use crate::actors::verify::runs::{begin, streaming_args};
 
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Closes nothing until the job's sink on this peer has finished its resyncs. After a failure, it waits for `RETRY_DELAY`, because
-/// the caller starts it again as soon as it returns.
+/// Closes nothing until the job's sink on this peer has finished its resyncs. After a failure, it waits for `RETRY_DELAY`,
+/// because the caller starts it again as soon as it returns.
 pub(super) async fn close_findings(peer: PeerHandle, job: JobId) {
     let Some(spec) = peer.record(&job.name).and_then(|record| record.job_spec()) else {
         return;

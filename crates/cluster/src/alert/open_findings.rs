@@ -14,8 +14,8 @@ const TABLES_MAX: usize = 16;
 
 /// Any comparison can open a finding. Only a later comparison of the whole table, or a later resync, closes it.
 ///
-/// When another table takes the name of one that differs, the finding joins the entry `ALL_TABLES`, so that the other table cannot close
-/// it.
+/// When another table takes the name of one that differs, the finding joins the entry `ALL_TABLES`, so that the other table
+/// cannot close it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenFindings {
     version: u64,
@@ -35,7 +35,7 @@ struct TableFinding {
 }
 
 impl TableFinding {
-    /// Returns when another table took `name`, if that was after `since`. A mere failure to compare is not worth keeping apart from it.
+    /// Returns when another table took `name`, if that was after `since`. `None` unless this finding is a difference.
     fn lost_name_at<'a>(&self, name: &str, since: &str, new_names: &'a NewNames) -> Option<&'a String> {
         let named_at = new_names.get(name)?;
         (self.verdict == Verdict::Different && named_at.as_str() > since).then_some(named_at)

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::verify::report::{TableResult, VerifyReport};
 use crate::verify::verdict::Verdict;
 
-/// For each table that was created, renamed or replaced while the sink ran on this peer, when it got its name (RFC 3339, UTC). The key
-/// is `schema.table` on the source. An earlier verdict under that name is about another table.
+/// For each table that was created, renamed or replaced while the sink ran on this peer, when it got its name (RFC 3339, UTC).
+/// The key is `schema.table` on the source. An earlier verdict under that name is about another table.
 pub type NewNames = HashMap<String, String>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
