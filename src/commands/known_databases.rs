@@ -1,10 +1,10 @@
 //! Decides which databases a caller may name in a job, and which tables the job may write.
 //!
 //! An admin may name any database. Other callers may only reuse the source and target of a job that they have access to. The
-//! account, secret, TLS settings and `meta_schema` must match that job exactly, because an admin approved them together. Without
-//! this rule, a job file would let a caller read and write any database that the peers can reach. A password in the text is
-//! replaced with the known password instead of being compared with it, because a comparison would let the caller test password
-//! guesses at high speed.
+//! account, secret, TLS settings and `meta_schema` must match that job exactly, and the tasks must stay in its sites, because an
+//! admin approved them together. Without this rule, a job file would let a caller read and write any database that the peers can
+//! reach. A password in the text is replaced with the known password instead of being compared with it, because a comparison
+//! would let the caller test password guesses at high speed.
 //!
 //! The target tables are restricted too. The job may write to a table only if all of its rows belong to jobs that the caller has
 //! access to (`peer_cluster::access::row_ownership`).
@@ -12,6 +12,8 @@
 use std::iter;
 
 use peer_cluster::access::{Caller, ExistingRows, Role};
+use peer_cluster::membership::member::Member;
+use peer_cluster::placement::stays_in_approved_sites;
 use peer_replication::check::literal_prefix;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable, target_unavailable};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -62,23 +64,28 @@ pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool
         return Ok(spec);
     }
     let known = jobs_of(peer, &spec.name);
-    let spec = with_known_databases(&spec, &known).ok_or_else(|| unknown_databases(&spec, caller))?;
+    let roster = peer.view().roster;
+    let spec = with_known_databases(&spec, &known, &roster).ok_or_else(|| unknown_databases(&spec, caller))?;
     if is_change && let Some(fault) = MaskChanges::of(peer, &spec).await.refusal(caller) {
         return Err(CommandError::new(CommandErrorKind::Forbidden, fault));
     }
-    if is_change && !known.iter().any(|old| has_same_targets(&spec, old)) {
+    let is_update_in_place = known
+        .iter()
+        .any(|old| has_same_targets(&spec, old) && stays_in_approved_sites(&spec, old, &roster));
+    if is_change && !is_update_in_place {
         check_tables(peer, &spec).await?;
     }
     Ok(spec)
 }
 
 /// Finds the first job in `known` with the same source and target, and returns `spec` with that job's database settings.
-fn with_known_databases(spec: &JobSpec, known: &[JobSpec]) -> Option<JobSpec> {
+fn with_known_databases(spec: &JobSpec, known: &[JobSpec], roster: &[Member]) -> Option<JobSpec> {
     let found = known.iter().find(|known| {
         is_same(&spec.source.endpoint, &known.source.endpoint)
             && spec.source.standbys == known.source.standbys
             && is_same(spec.sink.endpoint(), known.sink.endpoint())
             && has_same_names(spec, known)
+            && stays_in_approved_sites(spec, known, roster)
     })?;
     let mut spec = spec.clone();
     spec.source.endpoint = found.source.endpoint.clone();
@@ -221,7 +228,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
     };
     let shown = |database: &DatabaseSpec| format!("{}:{} as {}", database.host, database.port, database.user);
     let found = format!(
-        "source {}, target {} with {names}, a combination that no job uses yet; requested by {}",
+        "source {}, target {} with {names}, a combination that no job uses in these sites yet; requested by {}",
         shown(source),
         shown(sink.endpoint()),
         caller.describe()
@@ -231,7 +238,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
         format!("databases of job {}", spec.name),
         found,
         "settings that match an existing job that the caller can access (the same source, target, accounts, secrets, TLS \
-         settings and meta_schema)",
+         settings, meta_schema and sites)",
         "have an admin submit the job. On the peer's machine, root and the user that runs the peer are admins; elsewhere, use a \
          token created with `--role admin`",
     );
@@ -278,7 +285,7 @@ table = "orders"
     fn submitted_password_is_ignored() {
         let known = [job(&[])];
         for guess in ["right", "wrong"] {
-            let found = with_known_databases(&job(&[("right", guess)]), &known);
+            let found = with_known_databases(&job(&[("right", guess)]), &known, &[]);
             assert_eq!(found, Some(known[0].clone()), "{guess}");
         }
     }
@@ -287,7 +294,7 @@ table = "orders"
     fn source_and_target_must_match_same_known_job() {
         let other = job(&[("\"a\"", "\"c\""), ("\"b\"", "\"d\"")]);
         let known = [job(&[]), other];
-        assert!(with_known_databases(&job(&[("shop-1", "shop-2")]), &known).is_some());
+        assert!(with_known_databases(&job(&[("shop-1", "shop-2")]), &known, &[]).is_some());
         for (from, to) in [
             ("\"b\"", "\"d\""),
             ("\"a\"", "\"c\""),
@@ -296,7 +303,7 @@ table = "orders"
             ("[sink]", "[sink]\nmeta_schema = \"pm2\""),
             ("[sink]", "[sink]\ntls = \"disabled\""),
         ] {
-            assert_eq!(with_known_databases(&job(&[(from, to)]), &known), None, "{from} {to}");
+            assert_eq!(with_known_databases(&job(&[(from, to)]), &known, &[]), None, "{from} {to}");
         }
     }
 

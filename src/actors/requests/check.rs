@@ -9,10 +9,11 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesOrdered;
+use peer_cluster::access::Role;
 use peer_cluster::check::cluster::{self, ProbeResult};
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::{Member, find, name_of, require_link};
-use peer_cluster::placement::ranking::rank;
+use peer_cluster::placement::ranking::{Ranking, rank};
 use peer_cluster::placement::{Candidates, JobRankings, PEERS_TO_ASK_MAX, database_peers};
 use peer_mysql::source::binlog::{replica_uuid, server_id};
 use peer_replication::check::{
@@ -57,9 +58,9 @@ pub(crate) async fn check_job_with(
         checks: Checks::default(),
         readings: vec![(me.name().to_owned(), ClockReading::default())],
     };
-    let inspector = cluster::inspector(&placed.source, &reached_by.source);
+    let inspector = round.choose_inspector(Side::Source, &placed.source, &reached_by.source);
     let source = round.inspect(Side::Source, inspector, None).await;
-    let inspector = cluster::inspector(&placed.sink, &reached_by.target);
+    let inspector = round.choose_inspector(Side::Target, &placed.sink, &reached_by.target);
     round.inspect(Side::Target, inspector, source).await;
     let sinks = rank(spec, Task::Sink, &me.roster().borrow());
     let of_cluster = [
@@ -214,6 +215,28 @@ struct CheckRun<'a> {
 }
 
 impl CheckRun<'_> {
+    /// Only an admin may inspect a database through a peer that the job excludes, because the login may lead to another
+    /// database there. For other callers, that is a failure, so that they cannot avoid the checks by excluding every peer.
+    fn choose_inspector(&mut self, side: Side, ranking: &Ranking, answers: &[ProbeResult]) -> Option<NodeId> {
+        let any_peer = cluster::inspector(ranking, answers)?;
+        if self.peer.caller().has_role(Role::Admin) {
+            return Some(any_peer);
+        }
+        let suitable: Vec<ProbeResult> = answers.iter().filter(|one| ranking.meets_rules(&one.peer)).cloned().collect();
+        let inspector = cluster::inspector(ranking, &suitable);
+        if inspector.is_none() {
+            let fault = Diagnostic::new(
+                ErrorCode::DatabasesNewToCaller,
+                format!("{} of job {}", side.as_str(), self.spec.name),
+                "no peer that may run the task can reach the database",
+                "a peer that meets the job's constraints and can log in",
+                "correct the constraints, or have an admin submit the job",
+            );
+            self.checks.add(side, self.peer.name(), [fault]);
+        }
+        inspector
+    }
+
     /// Asks the peer `inspector` to inspect the source or the target, and returns any facts found about the source. Does nothing
     /// if `inspector` is `None`, because `check_job` already reports that no suitable peer exists.
     async fn inspect(&mut self, side: Side, inspector: Option<NodeId>, source: Option<SourceFacts>) -> Option<SourceFacts> {

@@ -38,7 +38,15 @@ pub fn database_peers(
     let ranking = match (candidates, task) {
         // The source's peer must also suit the peer that would run the sink.
         (Candidates::Eligible, Task::Source) => JobRankings::new(spec, roster, None, None).source,
-        (Candidates::Eligible, Task::Sink) | (Candidates::NotExcluded, _) => rank(spec, task, roster),
+        (Candidates::Eligible, Task::Sink) => rank(spec, task, roster),
+        (Candidates::NotExcluded, _) => {
+            // A ranking does not test the rules on a draining peer.
+            let mut roster = roster.to_vec();
+            for member in &mut roster {
+                member.is_draining = false;
+            }
+            rank(spec, task, &roster)
+        }
     };
     let mut peers: Vec<NodeId> = match candidates {
         Candidates::Eligible => ranking.eligible.iter().map(|(peer, _)| peer.clone()).collect(),
@@ -97,6 +105,7 @@ mod tests {
     fn dead_and_excluded_peers_are_not_asked_even_if_preferred() {
         let mut roster = vec![member("dead", "shanghai"), member("far", "paris")];
         roster[0].state = MemberState::Dead;
+        roster[1].is_draining = true;
         let preferred = [roster[0].id.clone(), roster[1].id.clone()];
         for candidates in [Candidates::Eligible, Candidates::NotExcluded] {
             let reason = peers(&roster, candidates, &preferred).unwrap_err();

@@ -83,6 +83,17 @@ impl Ranking {
         Some(u32::try_from(at).unwrap_or(u32::MAX))
     }
 
+    /// Returns whether the peer is known to meet the task's rules, even if it cannot start the task now.
+    pub fn meets_rules(&self, id: &NodeId) -> bool {
+        let is_suitable = |outcome| {
+            matches!(
+                outcome,
+                Outcome::Eligible | Outcome::Avoided | Outcome::Full | Outcome::Unreachable
+            )
+        };
+        self.verdicts.iter().any(|one| one.peer == *id && is_suitable(one.verdict))
+    }
+
     /// Returns whether no peer is eligible, and a peer that meets the task's requirements cannot be reached.
     pub fn is_cut_off(&self) -> bool {
         let has_unreachable = self.verdicts.iter().any(|verdict| verdict.verdict == Outcome::Unreachable);
