@@ -1,8 +1,10 @@
 // Writes the job file of the form (views/new-job.js).
 
-/** JSON's strings, numbers and lists are valid TOML, except that TOML also forbids a raw DEL. */
+const escaped = (character) => `\\u00${character.charCodeAt(0).toString(16)}`;
+
+/** JSON's strings, numbers and lists are valid TOML, except that TOML also forbids a raw DEL. The page cannot show C1 controls. */
 function value(item) {
-  if (typeof item !== 'object' || Array.isArray(item)) return JSON.stringify(item).replaceAll('\x7f', '\\u007f');
+  if (typeof item !== 'object' || Array.isArray(item)) return JSON.stringify(item).replace(/[\x7f-\x9f]/g, escaped);
   return `{ ${keys(item).join(', ')} }`;
 }
 

@@ -10,9 +10,22 @@ let toastTimer;
 /** An SQL statement with quoted names, whose backticks are part of it, or else a part in backticks. */
 const CODE = /(\b(?:ALTER|CREATE|DROP|GRANT|RENAME|REVOKE|TRUNCATE)[A-Z_ ,]* `[^`]*`(?:[ .,(@]*(?:`[^`]*`|[A-Z_]+\b)\)?)*|`[^`]*`)/;
 
-/** A text whose parts in backticks are code. */
-export const prose = (text) =>
-  (text || '').split(CODE).map((part, at) => (at % 2 ? html`<code>${part.startsWith('`') ? part.slice(1, -1) : part}</code>` : part));
+const SQL_VERB = /(?<!`)\b(?:ALTER|ANALYZE|CREATE|DELETE|DROP|GRANT|INSERT|OPTIMIZE|RENAME|REVOKE|SELECT|SET|SHOW|TRUNCATE|UPDATE|USE) /;
+
+/** A control character in a name would act as an editing key where a command is pasted. */
+const printable = (text) => text.replace(/(?![\n\t])\p{Cc}/gu, '\ufffd');
+
+/** A text whose parts in backticks are code. Once an SQL statement has begun, all backticks stay, because they may quote a name. */
+export function prose(text) {
+  const safe = printable(text || '');
+  const sqlAt = safe.search(SQL_VERB);
+  let end = 0;
+  return safe.split(CODE).map((part, at) => {
+    end += part.length;
+    const isMarkup = part.startsWith('`') && (sqlAt < 0 || end <= sqlAt);
+    return at % 2 ? html`<code>${isMarkup ? part.slice(1, -1) : part}</code>` : part;
+  });
+}
 
 export const headline = (title, lead) =>
   html`<div class="headline"><h1>${title}</h1>${lead ? html`<p>${prose(lead)}</p>` : nothing}</div>`;
@@ -34,7 +47,8 @@ export const table = (name, columns, rows) => html`
     <tbody>${rows}</tbody>
   </table></div>`;
 
-export function commandBlock(text) {
+export function commandBlock(command) {
+  const text = printable(command);
   const copy = () => navigator.clipboard.writeText(text).then(() => toast(say('clipboard.done')));
   const button = html`<button type="button" @click=${copy}>${say('clipboard.copy')}</button>`;
   return html`<div class="command"><pre>${text}</pre>${navigator.clipboard ? button : nothing}</div>`;

@@ -51,7 +51,7 @@ fn the_page_is_small_and_has_all_its_texts(browser: &mut Browser) {
     let bytes = browser.evaluate(&format!("{files}.reduce((sum, file) => sum + file.transferSize, 0)"));
     assert!((10_000..100_000).contains(&bytes.as_u64().unwrap()), "{bytes} bytes");
     let durations = "–, 350 ms, 1.9 s, 4 min 12 s, 34 min, 1 day 1 h";
-    let code = ["ALTER TABLE `a`.`b` DROP `c`", "peer restart"];
+    let code = ["peer stop", "ALTER TABLE `a`.`b` ADD KEY (`c`", "DROP `d; \u{fffd}`"];
     assert_eq!(
         browser.evaluate(include_str!("texts.js")),
         json!({"uneven": [], "wordless": [], "durations": durations, "code": code})

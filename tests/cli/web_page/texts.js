@@ -16,6 +16,6 @@
     return /undefined|null|NaN/.test(words.join());
   });
   const durations = [null, 350, 1_900, 252_000, 2_050_000, 90_000_000].map(duration).join(', ');
-  const code = prose('ALTER TABLE `a`.`b` DROP `c` -- then `peer restart`').flatMap((part) => part.values ?? []);
+  const code = prose('after `peer stop`, run ALTER TABLE `a`.`b` ADD KEY (`c`(10)), DROP `d; \x15`').flatMap((part) => part.values ?? []);
   return { uneven, wordless, durations, code };
 })();

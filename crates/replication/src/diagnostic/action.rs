@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use itertools::Itertools;
+use peer_schema::printable::printable;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::redactable::Redactable;
@@ -108,12 +109,13 @@ impl ActionStep {
     }
 }
 
-/// Quotes the words for a POSIX shell, because the names of tables are chosen by the source's users.
+/// Quotes the words for a POSIX shell, and replaces their control characters, because the names of tables are chosen by the
+/// source's users.
 pub(crate) fn shell_line<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    // Only a NUL character cannot be quoted, and no name contains one.
+    // Only a NUL character cannot be quoted, and `printable` replaces it.
     words
         .into_iter()
-        .map(|word| shlex::try_quote(word).unwrap_or(Cow::Borrowed("''")))
+        .map(|word| shlex::try_quote(&printable(word)).unwrap_or(Cow::Borrowed("''")).into_owned())
         .join(" ")
 }
 
@@ -187,10 +189,11 @@ impl Action {
         Self::from(Remedy::Automatic).note(reason)
     }
 
-    /// One statement, without its semicolon.
+    /// One statement, without its semicolon. Control characters are replaced, because those in a name would act as editing keys
+    /// in the client into which the statement is pasted.
     pub fn sql(statement: impl Into<Redactable>) -> Self {
         Self::of_steps([ActionStep::Sql {
-            statement: statement.into(),
+            statement: statement.into().map(|text| printable(text).into_owned()),
             on: None,
         }])
     }
@@ -421,6 +424,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn commands_have_no_control_characters() {
+        assert_eq!(Action::sql("USE `a\u{15}b`").sentence(), "USE `a\u{fffd}b`");
+        assert!(!shell_line(["a\u{15}b"]).contains(char::is_control));
+    }
 
     #[test]
     fn sql_alone_is_a_script() {
