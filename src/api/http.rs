@@ -180,6 +180,8 @@ impl HttpState {
         let whole_requests = from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), buffer_request);
         guarded
             .layer(DefaultBodyLimit::disable())
+            // Again when the body has arrived, because the client can delay that until its token has been removed.
+            .layer(from_fn_with_state(self.clone(), identify))
             .layer(whole_requests.clone())
             .layer(from_fn_with_state(self.clone(), identify))
             .layer(from_fn(reject_cross_site))

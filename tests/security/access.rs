@@ -1,5 +1,7 @@
 //! Who may ask real peers: the socket, tokens on all peers, TLS off loopback, and the audit of all of them.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -203,6 +205,63 @@ const ORDERS: &str = "[[tables]]\nschema = \"shop\"\ntable = \"orders\"\n";
 
 #[test]
 #[ignore = "starts real peers"]
+fn operator_cannot_use_an_approved_login_in_another_site() {
+    let mut peers = PeerGroup::new("sites");
+    let peer = peers.add("sh-1", "shanghai", &[]);
+    let in_site = |site: &str| format!("[[source.constraint]]\nattribute = '${{node.datacenter}}'\nvalue = '{site}'\n{ORDERS}");
+    let approved = job_file(peer, "shop-1", (1, 2), &in_site("shanghai"));
+    peer.json(&["submit", &approved, "--no-check"]).unwrap();
+    let token = new_token(peer, "ci", "operator", "shop-*");
+    for name in ["shop-1", "shop-2"] {
+        let is_refused = |rest: &str| {
+            let file = job_file(peer, name, (1, 2), rest);
+            text(&with_token(&peer.run_field("http"), &token, &["plan", &file])).contains("PEER2205")
+        };
+        assert!(!is_refused(&in_site("shanghai")), "{name}");
+        assert!(is_refused(&in_site("paris")) && is_refused(ORDERS), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "starts real peers"]
+fn removed_token_cannot_complete_a_request() {
+    let mut peers = PeerGroup::new("held");
+    let peer = peers.add("sh-1", "shanghai", &[]);
+    let http = peer.run_field("http");
+    let token = new_token(peer, "stolen", "admin", "*");
+    let body = r#"{"name":"back","role":"admin"}"#;
+    let mut stream = TcpStream::connect(&http).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let head = format!(
+        "POST /v1/tokens HTTP/1.1\r\nHost: {http}\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(head.as_bytes()).unwrap();
+    // The peer asks for the body only after it has accepted the token.
+    let mut invitation = [0; 25];
+    stream.read_exact(&mut invitation).unwrap();
+    assert_eq!(&invitation, b"HTTP/1.1 100 Continue\r\n\r\n");
+
+    peer.json(&["token", "remove", "stolen"]).unwrap();
+    stream.write_all(body.as_bytes()).unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 401");
+}
+
+#[test]
+#[ignore = "starts real peers"]
+fn admin_of_some_jobs_cannot_list_the_tokens() {
+    let mut peers = PeerGroup::new("limited");
+    let peer = peers.add("sh-1", "shanghai", &[]);
+    let token = new_token(peer, "shop", "admin", "shop-*");
+    let answer = text(&with_token(&peer.run_field("http"), &token, &["token", "list"]));
+    assert!(answer.contains("PEER2203"), "{answer}");
+}
+
+#[test]
+#[ignore = "starts real peers"]
 fn plan_does_not_name_jobs_that_the_token_cannot_access() {
     let mut peers = PeerGroup::new("hidden");
     let peer = peers.add("sh-1", "shanghai", &[]);
@@ -321,6 +380,8 @@ fn operator_cannot_write_to_rows_that_no_job_owns() {
     assert_refused(&job("later", "/later_.*/", &merged), &[], "PEER2211");
     assert_refused(&job("owned", "forged", &merged), &["--update"], "PEER2211");
     assert_refused(&job("adopted", "forged", ""), &["--adopt"], "PEER2202");
+    let elsewhere = "[[source.constraint]]\nattribute = '${node.datacenter}'\nvalue = 'paris'";
+    assert_refused(&job("elsewhere", "forged", elsewhere), &[], "PEER2205");
 
     // The rows that an admin's job has found in a table do not become that job's rows.
     cluster.cli(&["submit", &job("feed", "feed", &merged)]);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::actors::access::tokens::TokenChangeError;
 use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::{parse_field, parse_label};
-use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::authorization::{Access, AccessScope, check_all_jobs};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
@@ -140,6 +140,7 @@ impl PeerCommand for TokenCommand {
         let now = peer.wall_ms() / 1000;
         let (name, token) = match self.action {
             TokenAction::List => {
+                check_all_jobs(peer.caller(), "the list of all tokens")?;
                 let reached = peer.access().exchange_with_all().await;
                 let table = tokens.table();
                 return Ok(TokensView {
