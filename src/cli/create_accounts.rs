@@ -98,7 +98,7 @@ pub(super) fn run(
             ));
             created.push(json!({ "account": name, "address": address, "file": file, "grants": statements }));
         }
-        terminal::eprint_line("Copy each of these files to the other peers that will use the corresponding database.");
+        terminal::eprint_line("If other peers in the same site will use an account, copy its file to them.");
         if is_json {
             terminal::print_line(&json!({ "accounts": created }).to_string());
         }
