@@ -7,7 +7,7 @@ SCRIPTS=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 
 say() { printf '%s\n' "$*" >&2; }
 
-# Reports a check that could not run, and records it for the last line of .ci/run. The hosted workflow must run every check.
+# Reports a check that could not run, and records it for the last line of its stage. The hosted workflow must run every check.
 skip_check() {
     if [[ ${GITHUB_ACTIONS:-} == true ]]; then
         say "FAILED: could not run $1"

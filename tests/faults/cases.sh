@@ -37,7 +37,7 @@ kill_owner_again_and_again() {
         kill_peers "$owner"
         takeover "$fault_at"
         start_again "$owner"
-        await 20 "every peer sees 4 members" all_see 4
+        await "every peer sees 4 members" all_see 4
     done
     at_most "$kills" "$3" "each kill moves the task once, nobody takes it back"
     $short || median_at_most 8
@@ -66,11 +66,11 @@ freeze_owner_in_transaction() {
     owner=$(owner_of sink)
     exec {lock}> >(scripts/mysql client "$work/target" -n "$schema" >/dev/null)
     echo "BEGIN; SELECT * FROM accounts FOR UPDATE;" >&"$lock"
-    await 10 "the sink's transaction waits for a row" has_lock_waits
+    await "the sink's transaction waits for a row" has_lock_waits
     epoch=$(epoch_now)
     fault "SIGSTOP to $owner inside an open transaction"
     signal_peer STOP "$owner"
-    await 30 "another peer has the fence" has_newer_epoch "$epoch"
+    await "another peer has the fence" has_newer_epoch "$epoch"
 }
 let_rows_go() { exec {lock}>&-; }
 
@@ -85,8 +85,8 @@ case_freeze_sink() {
     until (($(now_ms) > fault_at + seconds * 1000)); do calm 0.2; done
     fault "SIGCONT to $owner after $seconds s"
     signal_peer CONT "$owner"
-    await 20 "every peer sees 4 members" all_see 4
-    await_row 30
+    await "every peer sees 4 members" all_see 4
+    await_row
     at_most 1 owner "the peer that came back had lost the job"
 }
 epoch_now() { target_sql "SELECT epoch FROM $meta.fence"; }
@@ -115,7 +115,7 @@ case_cut_from_target() {
     sever "$owner" target
     takeover "$fault_at"
     heal
-    await_row 30
+    await_row
     at_most 2 owner "one cut"
 }
 
@@ -158,8 +158,8 @@ case_seeds() {
     [[ $(owner_of sink) == "$second" ]] || fail "the sink runs on $(sink_owner), expected $second"
     fault "kill -9 $second: nobody is left in beijing"
     kill_peers "$second"
-    await 30 "the job is unplaced" is_unplaced
-    await 10 "its placement names beijing for sh-1" says_beijing
+    await "the job is unplaced" is_unplaced
+    await "its placement names beijing for sh-1" says_beijing
     calm 6
     is_unplaced || fail "the job left its waiting by itself: $(seen 'v["state"]')"
     start_peer "$first" && fault_at=$(now_ms) && await_peer "$first"
@@ -180,7 +180,7 @@ case_partition_with_source() {
         for other in "$(other_than "$owner")" "$(other_than "$from")"; do sever "$name" "$other"; done
     done
     calm "$($short && echo 12 || echo 60)"
-    await_row 10
+    await_row
     at_most 0 owner "the others saw in the target that the owner works"
     heal
     takeover "$(now_ms)"
@@ -195,12 +195,12 @@ case_partition_without_source() {
     for name in sh-1 sh-2; do sever "$owner" "$name"; done
     takeover "$fault_at"
     [[ $(owner_of sink) != "$owner" ]] || fail "$owner kept the sink without a source"
-    await 20 "status says that $owner has no link to a source peer" has_verdict "$owner" unreachable
+    await "status says that $owner has no link to a source peer" has_verdict "$owner" unreachable
     [[ $(ask "$owner" node drain sh-1) == *PEER1219* ]] || fail "$owner does not say that it has no direct link to sh-1"
     ask sh-1 check "$case_dir/job.toml" >"$case_dir/check.txt" || fail "peer check refuses the job, although one pair of peers is left"
     calm "$($short && echo 10 || echo 60)"
     heal
-    await_row 30
+    await_row
     at_most 1 owner "one cut, and the new owner keeps the job"
 }
 
@@ -221,7 +221,7 @@ case_nat() {
         kill_peers "$owner"
         takeover_of_both
         start_again "$owner"
-        await 20 "every peer sees 4 members" all_see 4
+        await "every peer sees 4 members" all_see 4
     done
 
     fault "the gateway loses its mappings"
@@ -231,7 +231,7 @@ case_nat() {
     fault "the sites are cut, and the gateway loses its mappings"
     sever shanghai beijing
     drop_nat_mappings
-    for owner in "${PEERS[@]}"; do await 30 "$owner reports the cut" reports_cut "$owner"; done
+    for owner in "${PEERS[@]}"; do await "$owner reports the cut" reports_cut "$owner"; done
     record_views cut
     $short || calm 30
     heal
@@ -243,7 +243,7 @@ case_nat() {
     fault "nothing is written for longer than the gateway keeps a mapping"
     calm "$($short && echo 12 || echo 120)"
     ask sh-1 node drain bj-1 >"$case_dir/drain.json" || fail "a command for a peer behind the NAT: $(<"$case_dir/drain.json")"
-    reversed await_row 20
+    reversed await_row
     reversed check_epochs
     reversed check_rows
 }
@@ -273,8 +273,8 @@ case_proxy() {
     start_peer bj-1
     beijing_env=(HTTPS_PROXY="$PROXY_URL" NO_PROXY="example.com,${ADDRESS[sh-1]}")
     start_peer bj-2
-    await 40 "status names the proxy's refusal" has_seed_error bj-1 "*; HTTPS_PROXY: the proxy answered 40[17] *"
-    await 40 "NO_PROXY is obeyed" has_seed_error bj-2 "UDP: no answer; TCP: timed out"
+    await "status names the proxy's refusal" has_seed_error bj-1 "*; HTTPS_PROXY: the proxy answered 40[17] *"
+    await "NO_PROXY is obeyed" has_seed_error bj-2 "UDP: no answer; TCP: timed out"
     PEER_ADDRESS=127.0.0.1:7422 in_node bj-1 "$peer" status >"$case_dir/refused-bj-1.txt"
     kill_peers sh-1 bj-1 bj-2
     beijing_env=(HTTPS_PROXY="$PROXY_URL")
@@ -295,7 +295,7 @@ replicate_without_udp() {
         kill_peers "$name"
         takeover_of_both
         start_again "$name"
-        await 20 "every peer sees 4 members" all_see 4
+        await "every peer sees 4 members" all_see 4
     done
     await_paths "$1" tcp
 
@@ -320,15 +320,15 @@ replicate_without_udp() {
 
     stop_writer
     reversed stop_writer
-    reversed await_row 20
+    reversed await_row
     reversed check_epochs
     reversed check_rows
 }
 # await_paths FROM_BEIJING FROM_SHANGHAI
 await_paths() {
     local name
-    for name in bj-1 bj-2; do await 30 "$name reaches shanghai by $1" has_path "$name" shanghai "$1"; done
-    for name in sh-1 sh-2; do await 30 "$name reaches beijing by $2" has_path "$name" beijing "$2"; done
+    for name in bj-1 bj-2; do await "$name reaches shanghai by $1" has_path "$name" shanghai "$1"; done
+    for name in sh-1 sh-2; do await "$name reaches beijing by $2" has_path "$name" beijing "$2"; done
 }
 has_path() { [[ $(ask "$1" members | json "{m.get('path') for m in v['members'] if m['datacenter'] == '$2'}") == "{'$3'}" ]]; }
 
@@ -356,7 +356,7 @@ measure_copy() {
     local began accepted ended copied ms_at_line_rate
     start_line "$1"
     start_peers sh-1 bj-1
-    await 30 "the peers use $2" has_path bj-1 shanghai "$2"
+    await "the peers use $2" has_path bj-1 shanghai "$2"
     {
         printf 'name = "%s"\n' "$job"
         job_end source source $'start = "snapshot"\ntls = "disabled"'
@@ -386,11 +386,11 @@ case_one_way() {
     owner=$(owner_of sink) epoch=$(epoch_now) from=$(audit_end)
     fault "nobody hears $owner, which hears everybody and reaches the target"
     for node in sh-1 sh-2 "$(other_than "$owner")"; do sever_one_way "$owner" "$node"; done
-    await 40 "another peer has the fence" has_newer_epoch "$epoch"
-    await_row 30
+    await "another peer has the fence" has_newer_epoch "$epoch"
+    await_row
     longest_pause "$from" "$($short && echo 30 || echo 15)"
     heal
-    await_row 30
+    await_row
 }
 
 # While one peer works alone, its source is frozen; who wakes up late does not believe its own clock.
@@ -403,8 +403,8 @@ case_frozen_but_one() {
     calm 20
     for name in "${PEERS[@]}"; do signal_peer CONT "$name"; done
     takeover "$(now_ms)"
-    await 20 "every peer sees 4 members" all_see 4
-    await_row 30
+    await "every peer sees 4 members" all_see 4
+    await_row
     at_most 0 owner "the owner was awake all the time"
 }
 
@@ -416,13 +416,13 @@ case_rolling() {
         fault "SIGTERM to $name, started again"
         from=$(audit_end)
         signal_peer TERM "$name"
-        await 20 "$name ended" is_gone "$name"
-        await_row 20
+        await "$name ended" is_gone "$name"
+        await_row
         longest_pause "$from" "$($short && echo 6 || echo 2)"
         start_again "$name"
-        await 20 "every peer sees 4 members" all_see 4
+        await "every peer sees 4 members" all_see 4
     done
-    await_row 30
+    await_row
 }
 is_gone() { ! kill -0 "$(<"$work/$1.pid")" 2>/dev/null; }
 
@@ -438,16 +438,16 @@ case_two_sides() {
     for i in 1 2 3; do ask bj-1 resume "$job" >/dev/null || true; done
     ask bj-1 set "$job" link.rate="7 MB/s" >"$case_dir/set.json" || fail "set: $(<"$case_dir/set.json")"
     heal
-    await 20 "all peers have the same job table" one_digest 4
-    for name in "${PEERS[@]}"; do await 20 "$name says that the job is stopped" is_stopped_at "$name"; done
+    await "all peers have the same job table" one_digest 4
+    for name in "${PEERS[@]}"; do await "$name says that the job is stopped" is_stopped_at "$name"; done
     for name in "${PEERS[@]}"; do
         [[ $(ask "$name" status "$job" | json 'len(v["concurrent"]) > 0') == True ]] || fail "$name does not tell of the two edits"
     done
     ask bj-2 resume "$job" >"$case_dir/resume.json" || fail "resume: $(<"$case_dir/resume.json")"
     takeover "$(now_ms)"
     ask sh-2 set "$job" link.rate="9 MB/s" >"$case_dir/set.json" || fail "set: $(<"$case_dir/set.json")"
-    await 20 "all peers have the same job table" one_digest 4
-    await_row 30
+    await "all peers have the same job table" one_digest 4
+    await_row
 }
 is_stopped_at() { [[ $(ask "$1" status "$job" | json 'v["state"]') == stopped ]]; }
 # As many peers are up, and each names the digest that all others have.
@@ -465,21 +465,21 @@ case_thousand_jobs() {
         fail "submit: $(<"$case_dir/many")"
     say "    $(<"$case_dir/many")"
     fault_at=$(now_ms)
-    await 60 "all peers know 1,002 jobs" all_know 1002
-    await 60 "all peers have the same job table" one_digest 4
+    await "all peers know 1,002 jobs" all_know 1002
+    await "all peers have the same job table" one_digest 4
     ms=$(($(now_ms) - fault_at))
     say "    known by all $ms ms after the last"
     ((ms < 10000)) || fail "1,000 jobs were known by all after $ms ms, expected 10 s"
-    await_row 30
+    await_row
     owner=$(owner_of sink)
     fault "kill -9 $owner, which runs the sink task"
     kill_peers "$owner"
     takeover "$fault_at"
     start_again "$owner"
-    await 60 "every peer sees 4 members" all_see 4
+    await "every peer sees 4 members" all_see 4
     stop_writer
     ask sh-1 stop "$job" >/dev/null || fail "stop"
-    await 20 "the job is stopped" is_stopped_at sh-1
+    await "the job is stopped" is_stopped_at sh-1
     ask sh-1 stop "$job-next" >/dev/null || fail "stop"
     calm 20
     idle_cpu 20 >"$case_dir/cpu"
@@ -512,7 +512,7 @@ case_checkers() {
     begin sh-1 bj-1
     forget="DELETE FROM audit.$schema ORDER BY n DESC LIMIT 1"
     stop_writer
-    await_row 30
+    await_row
     calm 6 # whatever was skipped is written down
     bites check_epochs "a commit of an older epoch" "INSERT INTO audit.$schema (what, epoch) VALUES ('progress', 0)" "$forget"
     bites check_epochs "two owners in one epoch" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
@@ -554,11 +554,11 @@ case_no_fence() {
     freeze_owner_in_transaction
     successor=$(other_than "$owner")
     signal_peer STOP "$successor"
-    await 10 "no transaction waits any more" no_lock_waits
+    await "no transaction waits any more" no_lock_waits
     let_rows_go
     fault "SIGCONT to $owner, whose epoch is over, while $successor, which has the fence, is stopped"
     signal_peer CONT "$owner"
-    await 20 "a judge sees the commit of $owner" commit_of_older_epoch_is_seen
+    await "a judge sees the commit of $owner" commit_of_older_epoch_is_seen
     rm "$case_dir/verdict"
     signal_peer CONT "$successor"
     touch "$case_dir/is-judged"
@@ -578,7 +578,7 @@ case_calm() {
     begin "${PEERS[@]}"
     say "    $minutes minutes without a fault"
     calm $((minutes * 60))
-    await_row 10
+    await_row
     at_most 0 owner "there was no fault"
     at_most 0 source_peer_id "there was no fault"
 }

@@ -27,9 +27,9 @@ check_all() {
     check_epochs
     check_placements
     stop_writer
-    await_row 60
+    await_row
     check_rows
-    await 60 "the second job's table is equal" is_neighbor_equal
+    await "the second job's table is equal" is_neighbor_equal
     [[ $(target_sql "SELECT COUNT(*) > 0 FROM audit.$schema WHERE what = 'progress'") == 1 ]] || fail "the audit saw no commit"
 }
 

@@ -25,7 +25,7 @@ drill() {
     as_kea source -e "CREATE VIEW leases AS SELECT address FROM lease4;
         ALTER VIEW leases AS SELECT address, hostname FROM lease4;
         CREATE TRIGGER lease4_named BEFORE INSERT ON lease4 FOR EACH ROW SET NEW.hostname = CONCAT('host-', NEW.address)"
-    await 60 "the standby has the changed objects" has_all_triggers
+    await "the standby has the changed objects" has_all_triggers
     operate bj-1 promote "$job" --check
 
     fault "the link between the sites is cut, while the application keeps writing"
@@ -42,12 +42,12 @@ drill() {
 
     $2
     heal
-    await 60 "the old site hears of the promotion" has_returned
-    await 30 "every peer sees 2 members" all_see 2
+    await "the old site hears of the promotion" has_returned
+    await "every peer sees 2 members" all_see 2
     operate sh-1 rejoin "$job"
     stop_writer
     check_acknowledged
-    await 60 "both sites are equal" are_sites_equal
+    await "both sites are equal" are_sites_equal
     none "a commit of the old job" "SELECT n FROM audit.$schema WHERE n > $last_commit AND what = 'progress'"
     touch "$case_dir/is-judged"
 }
@@ -75,7 +75,7 @@ start_standby() {
     printf 'accounts = true\nmeta_schema = "%s"\n' "$meta" >>"$case_dir/$job.toml"
     operate sh-1 grants "$job.toml" --apply=source >/dev/null 2>&1
     operate bj-1 grants "$job.toml" --apply=target >/dev/null 2>&1
-    await 60 "both peers know of both secrets" passes_check
+    await "both peers know of both secrets" passes_check
     operate sh-1 submit "$job.toml" --wait
     begin_audit
 }

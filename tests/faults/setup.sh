@@ -24,15 +24,8 @@ reversed() {
 # Ends the case with a verdict.
 fail() { echo "FAILED: $*" >"$case_dir/verdict"; exit 1; }
 
-# await SECONDS SENTENCE COMMAND…: until the command succeeds.
-await() {
-    local until=$((SECONDS + $1)) sentence=$2
-    shift 2
-    until "$@"; do
-        ((SECONDS < until)) || fail "waited for: $sentence"
-        sleep 0.1
-    done
-}
+# await SENTENCE COMMAND…: waits until the command succeeds, or ends the case.
+await() { wait_until "$@" >/dev/null || fail "waited for: $1"; }
 
 # --- servers
 
@@ -62,7 +55,7 @@ start_peer() {
     disown
 }
 
-await_peer() { await 20 "peer $1 is ready" test -f "$case_dir/$1/run.json"; }
+await_peer() { await "peer $1 is ready" test -f "$case_dir/$1/run.json"; }
 
 start_peers() {
     local seeds='' name
@@ -70,7 +63,7 @@ start_peers() {
     printf '[cluster]\nseeds = [%s]\n' "${seeds%,}" >"$case_dir/cluster.toml"
     for name in "$@"; do start_peer "$name"; done
     for name in "$@"; do await_peer "$name"; done
-    await 20 "every peer sees $# members" all_see $#
+    await "every peer sees $# members" all_see $#
 }
 
 is_up() { [[ -f $work/$1.pid ]] && [[ $(awk '{ print $3 }' "/proc/$(<"$work/$1.pid")/stat" 2>/dev/null) == [^TZ] ]]; }
@@ -119,10 +112,10 @@ submit_job() {
         job_end sink "$target_server" "meta_schema = \"$meta\""
     } >"$case_dir/job.toml"
     ask sh-1 submit "$case_dir/job.toml" >"$case_dir/submit.json" || fail "submit: $(<"$case_dir/submit.json")"
-    await 40 "the job streams" streams
+    await "the job streams" streams
     begin_audit
     start_writer
-    await_row 20 >/dev/null
+    await_row >/dev/null
 }
 
 # A second job on the same servers, with XA transactions and schema changes. It leaves and rejoins the first job's binlog dump.
@@ -183,7 +176,7 @@ await_row() {
     local mark
     mark=$(date +%s%N)
     source_sql "INSERT INTO $schema.marks VALUES ('$mark')"
-    await "$1" "a row written after the fault stands in the target" has_row "$mark"
+    await "a row written after the fault stands in the target" has_row "$mark"
 }
 has_row() { [[ $(target_sql "SELECT COUNT(*) FROM $schema.marks WHERE mark = '$1'" 2>/dev/null) == 1 ]]; }
 
@@ -191,7 +184,7 @@ now_ms() { date +%s%3N; }
 # takeover SINCE_MS: until rows written after the fault arrive; its seconds go into the table. The bar is 15 s; a short run
 # may stand on a machine that does other work beside.
 takeover() {
-    await_row 60
+    await_row
     took $(($(now_ms) - $1)) "$($short && echo 30 || echo 15)"
 }
 took() { # MILLISECONDS LIMIT_SECONDS
