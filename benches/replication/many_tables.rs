@@ -49,7 +49,7 @@ async fn median_delay(tables: usize) -> Duration {
     block_in_place(|| {
         cluster.any().json(&["submit", file.to_str().unwrap()]).unwrap();
         let is_running = || cluster.any().status(JOB).ok().filter(|status| status["caught_up"] == true);
-        until("the job is up to date", Duration::from_secs(300), is_running);
+        until("the job is up to date", is_running);
     });
     let mut delays = Vec::new();
     for round in 0..ROUNDS {

@@ -56,7 +56,7 @@ pub async fn run() {
 /// Waits until the job streams with this task on a peer other than `former`, and returns that peer's name.
 fn await_owner(cluster: &PeerGroup, task: &str, former: &str) -> String {
     block_in_place(|| {
-        until(&format!("the {task} task runs"), Duration::from_secs(30), || {
+        until(&format!("the {task} task runs"), || {
             let status = cluster.any().status(JOB).ok()?;
             let owner = status[task]["peer"].as_str().filter(|owner| *owner != former)?;
             (status["state"] == "streaming").then(|| owner.to_owned())

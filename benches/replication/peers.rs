@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -153,7 +152,7 @@ impl<'a> Jobs<'a> {
 
     fn await_state(&self, state: &str) {
         for name in &self.names {
-            until(&format!("{name} is {state}"), Duration::from_secs(60), || {
+            until(&format!("{name} is {state}"), || {
                 (self.build.cluster.any().json(&["status", name]).ok()?["state"] == state).then_some(())
             });
         }

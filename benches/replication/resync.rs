@@ -18,7 +18,6 @@ use crate::{Options, copy};
 
 const JOB: &str = "resync";
 const DELAY: Duration = Duration::from_millis(30);
-const LIMIT: Duration = Duration::from_secs(900);
 
 /// Seconds, and bytes on the line in both directions.
 type Cost = [f64; 2];
@@ -46,7 +45,7 @@ fn measure(build: &Build, commands: &[&[&str]]) -> (Cost, u64) {
     let began = Instant::now();
     let before = build.line().bytes();
     commands.iter().for_each(|command| drop(build.ask(command)));
-    let status = until("the job is up to date", LIMIT, || {
+    let status = until("the job is up to date", || {
         std::thread::sleep(Duration::from_millis(400));
         Some(build.ask(&["status", JOB])).filter(|status| status["caught_up"] == true)
     });

@@ -1,6 +1,6 @@
 //! The cost of an origin column and one hash: the copy and the backlog of W2, with and without them.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::Options;
 use crate::harness::{self, await_catch_up, create_tables, unlogged_session, write_backlog};
@@ -44,9 +44,7 @@ async fn measure(workload: &Workload, build: &Build, rule: &str) -> [f64; 2] {
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace("[[tables]]", &format!("{rule}[[tables]]"))).unwrap();
     let await_state = |state: &str| {
-        until(state, Duration::from_secs(600), || {
-            (build.ask(&["status", JOB])["state"] == state).then_some(())
-        });
+        until(state, || (build.ask(&["status", JOB])["state"] == state).then_some(()));
     };
 
     let start = Instant::now();

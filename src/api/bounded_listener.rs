@@ -345,7 +345,7 @@ mod tests {
         let mut listener = BoundedListener::new(listen_socket, 1, Duration::from_millis(50));
         let _silent = TcpStream::connect(address).await.expect("connects");
         let (mut held, _) = listener.accept().await;
-        let flushed = tokio::time::timeout(Duration::from_secs(5), held.flush()).await;
+        let flushed = tokio::time::timeout(Duration::from_secs(600), held.flush()).await;
         let error = flushed.expect("it ends").expect_err("the client said nothing");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }

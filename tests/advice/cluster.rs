@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{LIMIT, PrintedFix, filled, orders, streaming};
+use super::{PrintedFix, filled, orders, streaming};
 use crate::support::peers::PeerGroup;
 
 #[test]
@@ -29,7 +29,7 @@ fn peer1316_target_is_left_to_the_job_of_another_cluster() {
     PrintedFix::await_for(&cluster, "PEER1316").paste(&cluster);
     assert!(cluster.refusal(&["status", "orders"]).contains("PEER1051"));
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, '2')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use super::{LIMIT, PrintedFix, filled};
+use super::{PrintedFix, filled};
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::fake_server::RewritingProxy;
@@ -59,7 +59,7 @@ impl CopyCommand {
 
     fn finish(mut self, fix: &PrintedFix) {
         self.repeat(fix);
-        self.cluster.await_equal(LIMIT);
+        self.cluster.await_equal();
     }
 
     /// Expects an error whose fix needs only to be pasted.

@@ -1,6 +1,6 @@
 //! Job files that do not fit the servers, or no longer do.
 
-use super::{LIMIT, PrintedFix, filled, orders, refused, resubmit, streaming, with_rule};
+use super::{PrintedFix, filled, orders, refused, resubmit, streaming, with_rule};
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, servers};
@@ -195,7 +195,7 @@ fn peer2062_loop_gets_its_guards() {
     });
     resubmit(&cluster, &reverse(guard), &fix);
     cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'back')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]

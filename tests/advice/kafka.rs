@@ -2,7 +2,7 @@
 
 use peer_kafka::client::ProducerSettings;
 
-use super::{LIMIT, PrintedFix};
+use super::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::summarize;
@@ -48,7 +48,7 @@ fn peer1507_damaged_meta_topic_is_replaced() {
     let settings = ProducerSettings {
         transactional_id: cluster.expand("other.{}"),
         compression: "none",
-        transaction_timeout: LIMIT,
+        transaction_timeout: std::time::Duration::from_secs(60),
         record_bytes_max: 1000,
     };
     cluster.runtime.block_on(async {

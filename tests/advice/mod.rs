@@ -14,14 +14,10 @@ mod settings;
 mod source;
 mod target;
 
-use std::time::Duration;
-
 use printed_fix::PrintedFix;
 
 use crate::support::builder::ClusterBuilder;
 use crate::support::cluster::TestCluster;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn screen(cluster: &TestCluster, arguments: &[&str]) -> String {
     String::from_utf8(cluster.peers.any().cli(arguments).stdout).unwrap()
@@ -43,7 +39,7 @@ fn filled(builder: ClusterBuilder) -> TestCluster {
 fn streaming(builder: ClusterBuilder) -> TestCluster {
     let cluster = filled(builder);
     cluster.start_job();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster
 }
 
@@ -56,7 +52,7 @@ fn refused(cluster: &TestCluster, file: &str, code: &str) -> PrintedFix {
 fn resubmit(cluster: &TestCluster, file: &str, fix: &PrintedFix) {
     fix.paste(cluster);
     cluster.start_job_from(file);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 /// Writes the job's file with these additional lines in the entry of its last table.

@@ -4,7 +4,7 @@ use std::process::Output;
 
 use itertools::Itertools;
 
-use super::{LIMIT, page_example, screen};
+use super::{page_example, screen};
 use crate::support::accounts::PASSWORD;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
@@ -21,7 +21,7 @@ pub struct PrintedFix {
 impl PrintedFix {
     /// Waits until the status explains this error.
     pub fn await_for(cluster: &TestCluster, code: &str) -> Self {
-        let message = crate::support::wait::until(code, LIMIT, || {
+        let message = crate::support::wait::until(code, || {
             let status = cluster.await_status(code, |status| {
                 // A fatal error reaches the status a moment before the job's record does.
                 let is_settled = status["errors"][0]["class"] != "fatal" || status["failure"].is_object();
@@ -119,7 +119,7 @@ impl PrintedFix {
     /// Like `recover`, and also waits until the tables are equal.
     pub fn run(self, cluster: &TestCluster) {
         self.recover(cluster);
-        cluster.await_equal(LIMIT);
+        cluster.await_equal();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Global variables and privileges that keep a job from running. These tests run one at a time.
 
 use super::copy::CopyCommand;
-use super::{LIMIT, PrintedFix, filled, orders, refused, resubmit, streaming, with_rule};
+use super::{PrintedFix, filled, orders, refused, resubmit, streaming, with_rule};
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{RestoreWritable, Server, servers};
@@ -49,7 +49,7 @@ fn with_own_accounts(cluster: &TestCluster) -> String {
 fn damage_account(server: Server, statement: &str) -> TestCluster {
     let cluster = filled(orders());
     cluster.start_job_from(&with_own_accounts(&cluster));
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.run(&server, &[&for_grant(&cluster, statement)]);
     cluster.job_command("restart");
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, '2')"]);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::{LIMIT, PrintedFix, filled, orders, streaming};
+use super::{PrintedFix, filled, orders, streaming};
 use crate::support::cluster::TestCluster;
 use crate::support::servers;
 
@@ -140,7 +140,7 @@ fn peer2064_transactions_lost_in_a_failover_are_removed() {
     );
     cluster.start_job_from(&cluster.edited_file(&[(&one, &both)]));
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'lost')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.source.kill();
     cluster.run(
         &standby,

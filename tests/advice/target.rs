@@ -112,7 +112,7 @@ fn jobs_with_the_same_unreachable_target_are_shown_once() {
         cluster.cli(&["submit", &file, "--no-check"]);
     }
     // The overview omits the details of a job whose owner is slow to answer.
-    let overview = crate::support::wait::until("the jobs are grouped", super::LIMIT, || {
+    let overview = crate::support::wait::until("the jobs are grouped", || {
         Some(screen(&cluster, &["status"])).filter(|text| text.contains("2 jobs have the same problem with 127.0.0.1:1"))
     });
     println!("{overview}");

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -12,7 +11,6 @@ use crate::support::programs::{Daemon, program, tool};
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const NOMADS: [&str; 2] = ["1.3.14", "1.11.3"];
 const PASSWORD: &str = "dtle-Pw1";
 const LISTENER: [&str; 2] = ["--nomad", "127.0.0.1:0"];
@@ -190,7 +188,7 @@ fn dtle_job_replicates_one_table() {
         let unchanged = nomad.expect(&format!("job run {file}"), 0, &[]);
         assert!(!unchanged.contains("Warnings"), "{unchanged}");
         cluster.await_rows(servers().target, "1a");
-        until("gossip has the state", LIMIT, || {
+        until("gossip has the state", || {
             nomad
                 .curl("GET", &format!("/v1/job/{id}/allocations"), &[])
                 .contains("job_stage_incr")
@@ -471,7 +469,7 @@ fn fails_over_within_its_site(version: &'static str) {
     nomad.expect(&format!("job run {file}"), 0, &[]);
     for (row, expected) in [(1, "1a"), (2, "1a,2a")] {
         nomad.cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({row}, 'a')")]);
-        let owner = until("a live peer of the site runs the sink", LIMIT, || {
+        let owner = until("a live peer of the site runs the sink", || {
             let status = nomad
                 .cluster
                 .peers
@@ -489,7 +487,7 @@ fn fails_over_within_its_site(version: &'static str) {
         nomad.cluster.peers.peer_mut(&owner).kill();
     }
     let explained = ["Placement Failure", "dc2", "no heartbeat"];
-    until("the failure is explained", LIMIT, || {
+    until("the failure is explained", || {
         let (_, status) = output_of(&mut nomad.command(&format!("job status {id}")));
         explained.iter().all(|words| status.contains(words)).then_some(())
     });
@@ -591,7 +589,7 @@ fn takeover_of_a_dtle_job_preserves_its_gtid_gaps() {
         &format!("INSERT INTO dtle.gtid_executed_v4 VALUES ('moved', UUID_TO_BIN('{uuid}'), 0, '{0}'), ('moved', UUID_TO_BIN('{uuid}'), {1}, NULL), ('other', UUID_TO_BIN('{uuid}'), {2}, NULL)", last + 1, last + 3, last + 2),
     ]);
     let put = |key: &str| {
-        until("Consul answers", LIMIT, || {
+        until("Consul answers", || {
             program("consul", "1.7.3")
                 .args(["kv", "put", "-http-addr", &consul, key, &saved])
                 .output()

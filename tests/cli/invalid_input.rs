@@ -46,7 +46,7 @@ fn start_refused(args: &str) -> Output {
         .stderr(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    until("the peer refuses to start", Duration::from_secs(20), || {
+    until("the peer refuses to start", || {
         child.try_wait().unwrap().is_some().then_some(())
     });
     child.wait_with_output().unwrap()
@@ -60,8 +60,8 @@ fn one_peer(word: &str) -> PeerGroup {
 }
 
 /// Without the check, which would refuse it at once: here the job itself tells.
-fn submit_and_wait(peer: &TestPeer, file: &str, limit: &str) -> Output {
-    peer.cli(&["submit", file, "--no-check", "--wait", "--timeout", limit])
+fn submit_and_wait(peer: &TestPeer, file: &str) -> Output {
+    peer.cli(&["submit", file, "--no-check", "--wait"])
 }
 
 fn job_count(peer: &TestPeer) -> usize {
@@ -113,7 +113,7 @@ fn p10_wrong_password_error_names_the_account() {
     let cluster = TestCluster::builder("password").tables(&["t"]).one_peer().build();
     let wrong = accounts::login_with(servers().source, accounts::SOURCE, "wrong-secret");
     let file = cluster.rewritten_file(|text| accounts::with_login(text, accounts::SOURCE, &wrong));
-    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
+    let output = submit_and_wait(cluster.peers.any(), &file);
     assert_refused(&output, 1, &[accounts::SOURCE, &servers().source.port.to_string()]);
     assert!(
         !output_text(&output).contains("wrong-secret"),
@@ -131,7 +131,12 @@ fn p10_wrong_password_error_names_the_account() {
 fn p10_waiting_job_reports_its_unreachable_database() {
     let cluster = TestCluster::builder("unreachable").tables(&["t"]).one_peer().build();
     let file = cluster.edited_file(&[(&format!("port = {}", servers().target.port), "port = 1")]);
-    let output = submit_and_wait(cluster.peers.any(), &file, "4s");
+    cluster.cli(&["submit", &file, "--no-check"]);
+    cluster.await_status("the job has tried to connect", |status| status["errors"][0].is_object());
+    let output = cluster
+        .peers
+        .any()
+        .cli(&["submit", &file, "--no-check", "--wait", "--timeout", "4s"]);
     assert_refused(&output, 1, &["127.0.0.1:1", "PEER1301"]);
     let status = cluster.status();
     assert_eq!(status["state"], "starting", "{status:#}");
@@ -143,7 +148,7 @@ fn p10_waiting_job_reports_its_unreachable_database() {
 fn p10_missing_table_is_reported() {
     let cluster = TestCluster::builder("missing").one_peer().build();
     let file = cluster.file_of(&["no_such_table"]);
-    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
+    let output = submit_and_wait(cluster.peers.any(), &file);
     assert_refused(&output, 1, &["no_such_table"]);
 }
 
@@ -162,7 +167,7 @@ fn p10_source_without_a_row_binlog_is_refused() {
         .build();
     let base = &cluster.schema.base;
     let file = cluster.file();
-    let output = submit_and_wait(cluster.peers.any(), &file, "20s");
+    let output = submit_and_wait(cluster.peers.any(), &file);
     assert_refused(&output, 1, &["binlog_format"]);
     let status = cluster.status();
     assert_eq!(status["state"], "failed", "{status:#}");
@@ -210,7 +215,7 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
         accounts::TARGET
     };
     let file = cluster.rewritten_file(|text| accounts::with_login(text, usual, &poor));
-    assert_refused(&submit_and_wait(peer, &file, "20s"), 1, words);
+    assert_refused(&submit_and_wait(peer, &file), 1, words);
 
     // What it says is all that is needed; a privilege may only be seen to be missing once another one is there.
     let mut is_streaming = false;
@@ -219,7 +224,7 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
             cluster.run(&server, &[&grant]);
         }
         peer.json(&["restart", word]).unwrap();
-        let state = until("the job streams or fails", Duration::from_secs(20), || {
+        let state = until("the job streams or fails", || {
             let status = peer.status(word).ok()?;
             let state = status["state"].as_str()?.to_owned();
             ["streaming", "failed"].contains(&state.as_str()).then_some(state)
@@ -281,9 +286,7 @@ fn p10_unreachable_seed_is_reported_and_retried() {
         .stderr(fs::File::create(guard::folder().join("lonely.log")).unwrap())
         .spawn()
         .unwrap();
-    until("the lonely peer is ready", Duration::from_secs(20), || {
-        data.join("run.json").exists().then_some(())
-    });
+    until("the lonely peer is ready", || data.join("run.json").exists().then_some(()));
     let log = fs::read_to_string(guard::folder().join("lonely.log")).unwrap();
     child.kill().unwrap();
     child.wait().unwrap();

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
+use crate::support::wait::deadline;
 
 /// Status, method, target and body, in the order in which they are sent. `FILE` stands for the job file.
 const REQUESTS: &str = r#"
@@ -94,7 +94,7 @@ fn openapi() -> Value {
 /// Returns the status and the body.
 fn send(peer: &TestPeer, method: &str, target: &str, body: &str) -> (String, Value) {
     let mut socket = UnixStream::connect(peer.data_dir().join("peer.sock")).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    socket.set_read_timeout(Some(deadline())).unwrap();
     let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
     let request = format!("{method} {target} HTTP/1.1\r\n{headers}\r\n\r\n{body}");
     socket.write_all(request.as_bytes()).unwrap();

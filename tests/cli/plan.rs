@@ -3,7 +3,6 @@
 use crate::support;
 
 use std::fs;
-use std::time::Duration;
 
 use serde_json::Value;
 use support::peers::{PeerGroup, TestPeer};
@@ -32,7 +31,7 @@ fn row<'a>(answer: &'a Value, task: &str, peer: &str) -> &'a Value {
 
 /// Asks once all live peers have the same job table.
 fn agreed_plan(peer: &TestPeer, path: &str) -> Value {
-    until("both peers have the same job table", Duration::from_secs(15), || {
+    until("both peers have the same job table", || {
         let plan = peer.json(&["plan", path]).unwrap();
         (plan["table"]["agree"] == 2 && plan["table"]["peers"] == 2).then_some(plan)
     })
@@ -71,7 +70,7 @@ fn plan_previews_a_submit_without_changing_anything() {
     // Nobody may run the sink: each peer's rule is told, and kept as an explanation.
     write(job("0", "paris", ""));
     peer.json(&["submit", path]).unwrap();
-    let status = until("the job is unplaced, with explanations", Duration::from_secs(15), || {
+    let status = until("the job is unplaced, with explanations", || {
         let status = peer.status("orders").unwrap();
         (status["state"] == "unplaced" && status["explanations"].is_array()).then_some(status)
     });
@@ -92,7 +91,7 @@ fn plan_previews_a_submit_without_changing_anything() {
     // A peer more is a change of the table of verdicts.
     peers.add("bj-2", "beijing", &[]);
     let peer = peers.peer("bj-1");
-    until("the newest explanation names bj-2", Duration::from_secs(15), || {
+    until("the newest explanation names bj-2", || {
         let status = peer.status("orders").unwrap();
         let text = status["explanations"][0]["text"].as_str().unwrap_or_default().to_owned();
         text.contains("sink bj-2: new -> excluded").then_some(())

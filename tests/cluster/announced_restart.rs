@@ -12,6 +12,7 @@ use support::peers::TestPeer;
 use support::wait::until;
 
 use crate::support;
+use crate::support::control_clock::ControlClock;
 
 const JOB: &str = "announced";
 /// A job whose owner is killed without an announcement, and the site in which its sink runs.
@@ -22,7 +23,7 @@ fn status(peer: &TestPeer) -> Option<Value> {
 }
 
 fn await_streaming(peer: &TestPeer) -> Value {
-    until("the job streams", Duration::from_secs(40), || {
+    until("the job streams", || {
         status(peer).filter(|status| status["state"] == "streaming")
     })
 }
@@ -80,7 +81,7 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 2)"]);
     let near = cluster.peers.peer(&asked);
     let awaited = format!("waiting for {owner} to come back (restart announced)");
-    until("the others say whom they wait for", Duration::from_secs(10), || {
+    until("the others say whom they wait for", || {
         status(near).filter(|status| status["reason"] == awaited.as_str())
     });
     assert_refused(near, &owner, "the peer does not answer");
@@ -119,9 +120,11 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
         epoch(&before) + 1,
         "somebody else owned it meanwhile: {after:#}"
     );
-    until("nobody waits any more", Duration::from_secs(10), || {
+    let clock = ControlClock::start();
+    until("nobody waits any more", || {
         status(cluster.peers.peer(&asked)).filter(|status| status["reason"].is_null() && status["caught_up"] == true)
     });
+    clock.assert_within(Duration::from_secs(30), "the reservation ends before it expires");
     assert_eq!(cluster.runtime.block_on(cluster.difference("t")), None);
 
     // Asked for itself by name, for good: the sink moves.
@@ -131,7 +134,7 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
         (Some("leave"), Some(true))
     );
     assert!(cluster.peers.peer_mut(&owner).await_exit().success());
-    let moved = until("another peer has it", Duration::from_secs(30), || {
+    let moved = until("another peer has it", || {
         status(cluster.peers.peer(&asked)).filter(|status| status["state"] == "streaming")
     });
     assert_ne!(moved["sink"]["peer"], owner.as_str());

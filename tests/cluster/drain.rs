@@ -1,7 +1,5 @@
 //! Planned moves under writes: drain of the sink's and of the source's peer, SIGTERM, and leave. `scripts/bench pauses` measures them.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::peers::PeerGroup;
@@ -11,7 +9,6 @@ use support::wait::until;
 use crate::support;
 
 const JOB: &str = "drain";
-const MOVED_WITHIN: Duration = Duration::from_secs(10);
 
 fn status(peers: &PeerGroup) -> Value {
     peers.any().status(JOB).unwrap_or_else(|e| panic!("status: {e}"))
@@ -22,7 +19,7 @@ fn owner(peers: &PeerGroup, task: &str) -> String {
 }
 
 fn await_moved(peers: &PeerGroup, task: &str, from: &str) -> String {
-    until(&format!("the {task} leaves {from}"), MOVED_WITHIN, || {
+    until(&format!("the {task} leaves {from}"), || {
         let status = status(peers);
         assert_ne!(status["state"], "failed", "{status:#}");
         let peer = status[task]["peer"].as_str().filter(|peer| *peer != from)?;
@@ -34,16 +31,12 @@ fn await_moved(peers: &PeerGroup, task: &str, from: &str) -> String {
 fn await_member_state(peers: &PeerGroup, name: &str, standing: &str) {
     let address = peers.peer(name).run_field("peer");
     for peer in peers.members.iter().filter(|peer| peer.is_running()) {
-        until(
-            &format!("{} sees {name} {standing}", peer.name),
-            Duration::from_secs(15),
-            || {
-                let members = peer.json(&["members"]).ok()?;
-                let mut members = members["members"].as_array()?.iter();
-                let is_so = |member: &Value| member["state"] == standing && member["address"] == address.as_str();
-                members.any(|member| member["name"] == name && is_so(member)).then_some(())
-            },
-        );
+        until(&format!("{} sees {name} {standing}", peer.name), || {
+            let members = peer.json(&["members"]).ok()?;
+            let mut members = members["members"].as_array()?.iter();
+            let is_so = |member: &Value| member["state"] == standing && member["address"] == address.as_str();
+            members.any(|member| member["name"] == name && is_so(member)).then_some(())
+        });
     }
 }
 
@@ -120,7 +113,7 @@ fn planned_moves_lose_no_rows() {
         .iter()
         .find(|peer| peer.is_running() && peer.name != from)
         .unwrap();
-    until("the source has left", MOVED_WITHIN, || {
+    until("the source has left", || {
         let status = asked.json(&["status", JOB]).ok()?;
         let peer = status["source"]["peer"].as_str().filter(|peer| *peer != from)?;
         (status["state"] == "streaming").then(|| peer.to_owned())

@@ -3,14 +3,11 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::Duration;
 
 use crate::support::cluster::TestCluster;
 use crate::support::guard;
 use crate::support::peers::{PeerGroup, peer_command};
 use crate::support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A run of `peer cluster elect` with its output in a file; killed when dropped.
 struct Candidate(Child, PathBuf);
@@ -36,13 +33,11 @@ impl Candidate {
     }
 
     fn await_output(&self, words: &str) {
-        until(words, LIMIT, || {
-            fs::read_to_string(&self.1).unwrap().contains(words).then_some(())
-        });
+        until(words, || fs::read_to_string(&self.1).unwrap().contains(words).then_some(()));
     }
 
     fn await_exit_code(&mut self) -> Option<i32> {
-        until("it ends", LIMIT, || self.0.try_wait().unwrap()).code()
+        until("it ends", || self.0.try_wait().unwrap()).code()
     }
 }
 

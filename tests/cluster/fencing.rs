@@ -1,6 +1,6 @@
 //! Each refusal of docs/algorithms/fenced-commit.md against a real server: whoever is not the newest owner, at the right number, commits nothing.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use peer_flow::sink::{OwnershipStore, Sink};
 use peer_mysql::connector::Connector;
@@ -16,6 +16,7 @@ use support::servers::servers;
 use support::target::{TargetFixture, delete, gtids, insert, mismatch, unshared, update};
 
 use crate::support;
+use crate::support::control_clock::within;
 
 fn ownership_of(fixture: &TargetFixture) -> Ownership {
     Ownership::new(&Connector::for_command(), &fixture.sink)
@@ -253,7 +254,7 @@ async fn progress_shows_what_committed_after_a_killed_connection() {
     let victim = server
         .number(&format!("SELECT connection_id FROM {}.session", fixture.schema.meta))
         .await;
-    support::wait::until_async("the turn to wait for progress", Duration::from_secs(5), || async {
+    support::wait::until_async("the turn to wait for progress", || async {
         server
             .sessions(|process| process.id == victim && process.command == "Query")
             .await
@@ -291,9 +292,7 @@ async fn takeover_kills_an_old_session_that_holds_locks() {
         .await
         .expect("a part");
     old.large().complete().await.expect("it has run");
-    let started = Instant::now();
-    let mut new = fixture.acquire("b").await;
-    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+    let mut new = within(Duration::from_secs(10), "the takeover", fixture.acquire("b")).await;
     new.apply_group(&fixture.group(12, vec![update(1, 1, 3)]))
         .await
         .expect("the lock is gone");

@@ -18,8 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::support::gossip_node;
-
-const SOON: Duration = Duration::from_secs(10);
+use crate::support::wait::{Pending, until_async};
 
 /// A job table in memory, merged by the law of the real one.
 #[derive(Default)]
@@ -104,18 +103,14 @@ struct Member {
 
 impl Member {
     /// Waits until the table has so many records.
-    async fn until_records(&self, count: usize, within: Duration) -> Duration {
-        let began = Instant::now();
-        while self.table.len() < count {
-            let found = self.table.len();
-            assert!(
-                began.elapsed() < within,
-                "{}: {found} of {count} records after {within:?}",
-                self.node.name
-            );
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        began.elapsed()
+    async fn until_records(&self, count: usize) {
+        until_async(&format!("{} has {count} records", self.node.name), async || {
+            match self.table.len() {
+                found if found < count => Err(Pending::seen(found)),
+                _ => Ok(()),
+            }
+        })
+        .await;
     }
 }
 
@@ -145,7 +140,7 @@ async fn start_all(network: &Network, dir: &Path, count: usize) -> Vec<Member> {
         members.push(start(network, dir, &format!("p{n}"), &seeds).await);
     }
     for member in &members {
-        member.node.until_alive(count, SOON).await;
+        member.node.until_alive(count).await;
     }
     members
 }
@@ -180,12 +175,12 @@ async fn returning_peer_exchanges_missed_records() {
     members[0].table.submit("theirs", "while away");
     members[2].table.submit("own", "while away");
     let is_dead = |roster: &[peer_cluster::membership::member::Member]| roster.iter().filter(|peer| peer.is_live()).count() == 1;
-    members[2].node.until("both others dead", SOON, is_dead).await;
+    members[2].node.until("both others dead", is_dead).await;
     assert_eq!(members[2].table.len(), 1);
     network.put(&members[2].node, 0);
     let began = Instant::now();
     for member in &members {
-        member.until_records(2, SOON).await;
+        member.until_records(2).await;
     }
     println!("equal after {:?}", began.elapsed());
     let roots: Vec<String> = members.iter().map(|member| member.table.root_hash()).collect();
@@ -204,11 +199,11 @@ async fn new_peer_receives_a_thousand_records() {
         members[0].table.submit(&format!("job-{n}"), &"x".repeat(1_000));
     }
     let began = Instant::now();
-    members[1].until_records(1_000, SOON).await;
+    members[1].until_records(1_000).await;
     println!("the old peer has 1,000 records after {:?}", began.elapsed());
     let began = Instant::now();
     members.push(start(&network, dir.path(), "new", &[&members[0]]).await);
-    members[2].until_records(1_000, SOON).await;
+    members[2].until_records(1_000).await;
     println!("the new peer has 1,000 records after {:?}", began.elapsed());
     stop(members).await;
 }

@@ -16,9 +16,6 @@ use support::wait::until;
 
 use crate::support;
 
-/// Guess: many times what a step takes on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
-
 fn status(peer: &TestPeer, job: &str) -> Value {
     peer.status(job).unwrap_or_else(|error| panic!("status: {error}"))
 }
@@ -56,7 +53,7 @@ fn rotate(peers: &PeerGroup) {
         .unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
-    until("every peer uses the new key", LIMIT, || {
+    until("every peer uses the new key", || {
         let members = peers.any().json(&["members"]).ok()?;
         let keys = members["members"].as_array()?.iter().map(|member| &member["cluster_key"]);
         keys.clone().all(|key| *key == made["fingerprint"]).then_some(())
@@ -94,7 +91,7 @@ fn key_rotation_does_not_interrupt_jobs() {
     cluster.peers.await_members(4);
     await_streaming(cluster.peers.any(), &cluster.job.name);
     cluster.runtime.block_on(traffic.end());
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -114,7 +111,7 @@ fn rolling_upgrade_moves_only_the_restarted_peers_sink() {
             .clone();
         let before = sink(cluster.peers.peer(&other));
         assert!(cluster.peers.peer_mut(name).terminate().success());
-        let moved = until("a peer that stayed has the sink", LIMIT, || {
+        let moved = until("a peer that stayed has the sink", || {
             let now = sink(cluster.peers.peer(&other));
             // The epoch stands there once the target has been acquired.
             (now[0].is_string() && now[1].is_number() && now[0] != name).then_some(now)

@@ -3,7 +3,6 @@
 //! `scripts/suites/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use serde_json::Value;
 use support::peers::{PeerGroup, TestPeer};
@@ -93,11 +92,9 @@ fn job_count(peer: &TestPeer, desired: &str) -> usize {
 
 fn await_job_count(peers: &PeerGroup, desired: &str) {
     for peer in peers.members.iter().filter(|peer| peer.is_running()) {
-        until(
-            &format!("{} knows all jobs as `{desired}`", peer.name),
-            Duration::from_secs(240),
-            || (job_count(peer, desired) == JOBS).then_some(()),
-        );
+        until(&format!("{} knows all jobs as `{desired}`", peer.name), || {
+            (job_count(peer, desired) == JOBS).then_some(())
+        });
     }
 }
 

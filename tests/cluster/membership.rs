@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chitchat::{ChitchatId, Serializable};
 use gossip_node::{Network, Node};
@@ -18,8 +18,7 @@ use peer_replication::ids::{Epoch, Generation, JobName};
 use peer_replication::job::Task;
 
 use crate::support::gossip_node;
-
-const SOON: Duration = Duration::from_secs(10);
+use crate::support::wait::{until_async, until_ready};
 
 /// Starts peers `a`, `b`, … that all know the first two as seeds, and waits until each sees all.
 async fn cluster(network: &Network, dir: &Path, count: u8) -> Vec<Node> {
@@ -30,7 +29,7 @@ async fn cluster(network: &Network, dir: &Path, count: u8) -> Vec<Node> {
         nodes.push(network.start(&name, &dir.join(&name), &seeds, None).await);
     }
     for node in &nodes {
-        node.until_alive(nodes.len(), SOON).await;
+        node.until_alive(nodes.len()).await;
     }
     nodes
 }
@@ -68,14 +67,14 @@ async fn five_peers_discover_each_other_and_share_state() {
     for node in &nodes {
         assert!(node.membership.roster().borrow()[0].is_self, "own entry first");
         let is_told = |roster: &[Member]| roster.iter().any(|m| m.name == "a" && m.is_draining && m.tasks == counts);
-        node.until("a's facts", SOON, is_told).await;
+        node.until("a's facts", is_told).await;
         let facts = node.membership.facts().borrow().clone();
         assert!(facts.iter().any(|peer| peer.tasks == [task.clone()]), "{facts:?}");
     }
     nodes[0].membership.clear_task(&task.job, task.kind).unwrap();
     let mut facts = nodes[4].membership.facts();
     let is_cleared = facts.wait_for(|all| all.iter().all(|peer| peer.tasks.is_empty()));
-    tokio::time::timeout(SOON, is_cleared).await.unwrap().unwrap();
+    until_ready("the task is cleared", is_cleared).await.unwrap();
     assert!(nodes[4].membership.heartbeats().values().all(|count| *count > 0));
     assert_eq!(nodes[4].membership.neighbors().len(), 4);
     stop(nodes).await;
@@ -92,13 +91,13 @@ async fn killed_peer_is_declared_dead_and_rejoins_without_a_duplicate() {
         victim.kill().await;
         for node in &nodes {
             let is_dead = |roster: &[Member]| state_of(roster, &name) == [MemberState::Dead];
-            node.until(&format!("{name} dead"), SOON, is_dead).await;
+            node.until(&format!("{name} dead"), is_dead).await;
         }
 
         let seeds: Vec<_> = nodes.iter().take(2).map(Node::address).collect();
         let again = network.start_at(address, &name, &dir.path().join(&name), &seeds, None).await;
         for node in nodes.iter().chain([&again]) {
-            node.until_alive(5, SOON).await;
+            node.until_alive(5).await;
         }
         let roster = nodes[0].membership.roster().borrow().clone();
         let found = roster.iter().find(|member| member.name == name).unwrap();
@@ -126,7 +125,7 @@ async fn quick_restart_or_wiped_data_dir_leaves_no_duplicate_member() {
             let c: Vec<&Member> = roster.iter().filter(|member| member.name == "c").collect();
             c.len() == 1 && c[0].generation == Generation(2) && c[0].state == MemberState::Alive
         };
-        node.until("the second start of c", SOON, is_second).await;
+        node.until("the second start of c", is_second).await;
     }
 
     quick.kill().await;
@@ -137,7 +136,7 @@ async fn quick_restart_or_wiped_data_dir_leaves_no_duplicate_member() {
             let c: Vec<&Member> = roster.iter().filter(|member| member.name == "c").collect();
             c.len() == 1 && c[0].id == *fresh.endpoint.node_id() && c[0].state == MemberState::Alive
         };
-        node.until("only the new c", SOON, is_fresh).await;
+        node.until("only the new c", is_fresh).await;
     }
     nodes.push(fresh);
     stop(nodes).await;
@@ -152,7 +151,7 @@ async fn graceful_leave_is_announced_before_shutdown() {
     leaver.kill().await;
     for node in &nodes {
         let has_left = |roster: &[Member]| state_of(roster, "c") == [MemberState::Left];
-        node.until("c left", Duration::from_secs(1), has_left).await;
+        node.until("c left", has_left).await;
     }
     stop(nodes).await;
 }
@@ -234,7 +233,7 @@ async fn gossip_survives_a_library_panic() {
     // The packet causes a panic only if the library is built with overflow checks, as `scripts/test --long` does.
     if std::env::var_os("PEER_TEST_CHECKED_GOSSIP").is_some() {
         let has_panicked = || async { (panics.load(Ordering::Relaxed) > 0).then_some(()) };
-        crate::support::wait::until_async("the library panics", SOON, has_panicked).await;
+        crate::support::wait::until_async("the library panics", has_panicked).await;
     }
     nodes[0].membership.set(&Fact::Draining(true)).unwrap();
     for node in &nodes {
@@ -243,16 +242,12 @@ async fn gossip_survives_a_library_panic() {
             a.is_some_and(|a| a.is_draining && a.generation == Generation(1) && a.state == MemberState::Alive)
                 && roster.len() == 2
         };
-        node.until("a draining, in its first generation", SOON, is_told).await;
+        node.until("a draining, in its first generation", is_told).await;
     }
-    let hears_more = async {
-        while nodes[1].membership.heartbeats() == heard {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(SOON, hears_more)
-        .await
-        .expect("the others still hear heartbeats");
+    until_async("the others still hear heartbeats", async || {
+        (nodes[1].membership.heartbeats() != heard).then_some(())
+    })
+    .await;
     stop(nodes).await;
 }
 
@@ -266,7 +261,7 @@ async fn partition_is_seen_by_both_sides_and_heals() {
     }
     for (node, others) in [(&nodes[0], ["c", "d"]), (&nodes[3], ["a", "b"])] {
         let are_dead = |roster: &[Member]| others.iter().all(|name| state_of(roster, name) == [MemberState::Dead]);
-        node.until("the other side dead", SOON, are_dead).await;
+        node.until("the other side dead", are_dead).await;
         assert_eq!(node.membership.neighbors().len(), 1, "its own side lives");
     }
     for node in &nodes[2..] {
@@ -274,7 +269,7 @@ async fn partition_is_seen_by_both_sides_and_heals() {
     }
     let began = Instant::now();
     for node in &nodes {
-        node.until_alive(4, Duration::from_secs(15)).await;
+        node.until_alive(4).await;
     }
     println!("healed after {:?}", began.elapsed());
     stop(nodes).await;

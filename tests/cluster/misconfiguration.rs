@@ -1,14 +1,13 @@
 //! The cluster notices its own accidents: a data_dir that was restored or copied, a wrong advertised address, a frozen peer.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::cluster::TestCluster;
+use crate::support::control_clock::ControlClock;
 use crate::support::guard::{self, copy_folder};
 use crate::support::peers::{PeerGroup, peer_command};
 use crate::support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(30);
 
 /// Lets a peer with this data_dir join, and returns what it has printed when it has given up.
 fn refused_join(peers: &PeerGroup, seed: &str, data_dir: &str, flags: &[&str]) -> String {
@@ -33,7 +32,7 @@ fn refused_join(peers: &PeerGroup, seed: &str, data_dir: &str, flags: &[&str]) -
         .spawn()
         .unwrap();
     std::fs::write(guard::folder().join(format!("{}.pid", child.id())), child.id().to_string()).unwrap();
-    until("the peer gives up", LIMIT, || child.try_wait().unwrap());
+    until("the peer gives up", || child.try_wait().unwrap());
     String::from_utf8_lossy(&child.wait_with_output().unwrap().stderr).into_owned()
 }
 
@@ -51,7 +50,7 @@ fn p6_stop_is_obeyed_after_a_peer_is_restored_from_backup() {
     for verb in ["pause", "resume", "restart"] {
         cluster.job_command(verb);
     }
-    until("the other peer has these orders", LIMIT, || {
+    until("the other peer has these orders", || {
         cluster
             .peers
             .peer("two")
@@ -89,7 +88,7 @@ fn peer_with_a_cloned_data_dir_exits_with_an_explanation() {
         talk.contains("PEER1606") && talk.contains(&peers.peer("one").run_field("peer")),
         "{talk}"
     );
-    until("the original is a member again", LIMIT, || {
+    until("the original is a member again", || {
         let members = peers.peer("two").json(&["members"]).ok()?;
         members["members"]
             .as_array()?
@@ -114,7 +113,7 @@ fn original_keeps_running_its_job_after_a_clone_has_exited() {
     assert!(talk.contains("PEER1606"), "{talk}");
 
     for peer in &cluster.peers.members {
-        until(&format!("{} lists the original as alive", peer.name), LIMIT, || {
+        until(&format!("{} lists the original as alive", peer.name), || {
             let members = peer.json(&["members"]).ok()?;
             let mut members = members["members"].as_array()?.iter();
             members
@@ -123,7 +122,7 @@ fn original_keeps_running_its_job_after_a_clone_has_exited() {
         });
     }
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.await_equal(2 * LIMIT);
+    cluster.await_equal();
     for peer in &cluster.peers.members {
         cluster.await_status_on(peer, "the original runs the job", |status| {
             status["caught_up"] == true && status["sink"]["peer"] == "one"
@@ -131,7 +130,7 @@ fn original_keeps_running_its_job_after_a_clone_has_exited() {
     }
     cluster.job_command("restart");
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    cluster.await_equal(2 * LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -154,11 +153,11 @@ fn unreachable_advertised_address_is_refused() {
 fn p12_frozen_sink_loses_its_row_locks_within_seconds() {
     let cluster = TestCluster::streaming("frozen", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let lock = cluster.locked("BEGIN; SELECT * FROM {}.t WHERE id = 2 FOR UPDATE");
     cluster.on_source(&["UPDATE {}.t SET v = 'c'"]);
     let free = "SELECT COUNT(*) FROM (SELECT id FROM {}.t WHERE id = 1 FOR UPDATE SKIP LOCKED) free";
-    until("the sink is frozen with a row locked", LIMIT, || {
+    until("the sink is frozen with a row locked", || {
         cluster.peers.any().signal("STOP");
         let is_locked = cluster.target_number(free) == 0;
         if !is_locked {
@@ -166,11 +165,11 @@ fn p12_frozen_sink_loses_its_row_locks_within_seconds() {
         }
         is_locked.then_some(())
     });
-    let frozen_at = Instant::now();
-    until("the row is free", LIMIT, || (cluster.target_number(free) == 1).then_some(()));
+    let frozen_for = ControlClock::start();
+    until("the row is free", || (cluster.target_number(free) == 1).then_some(()));
     // 2 s for the lock that its statement waits for, and 5 s of `wait_timeout`, both timed by the server.
-    assert!(frozen_at.elapsed() < Duration::from_secs(15), "{:?}", frozen_at.elapsed());
+    frozen_for.assert_within(Duration::from_secs(15), "the row is free");
     drop(lock);
     cluster.peers.any().signal("CONT");
-    cluster.await_equal(3 * LIMIT);
+    cluster.await_equal();
 }

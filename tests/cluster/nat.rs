@@ -1,13 +1,10 @@
 //! Membership of peers that only dial out. The case `nat` of `scripts/suites/faults` runs jobs through a real NAT.
 
 use std::net::UdpSocket;
-use std::time::Duration;
 
 use peer_cluster::membership::member::{Member, MemberState};
 
 use crate::support::gossip_node::Network;
-
-const LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offices_with_the_same_private_address_join_through_one_reachable_peer() {
@@ -34,7 +31,7 @@ async fn offices_with_the_same_private_address_join_through_one_reachable_peer()
         roster.len() == OFFICES + 1 && roster.iter().all(is_expected)
     };
     for node in &nodes {
-        node.until("offices that reach only the hub", LIMIT, is_star).await;
+        node.until("offices that reach only the hub", is_star).await;
     }
     assert_eq!(nodes[0].membership.neighbors().len(), 1);
     for node in nodes {

@@ -4,7 +4,6 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::time::Duration;
 
 use serde_json::Value;
 use support::accounts;
@@ -19,9 +18,7 @@ const JOB: &str = "reach";
 const VARIABLE: &str = "PEER_SECRET_REACH";
 
 fn status_when(peer: &TestPeer, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    until(what, Duration::from_secs(30), || {
-        peer.status(JOB).ok().filter(|status| is_so(status))
-    })
+    until(what, || peer.status(JOB).ok().filter(|status| is_so(status)))
 }
 
 #[test]
@@ -170,7 +167,7 @@ fn secrets_keep_tasks_in_their_sites_and_a_cut_is_reported_as_a_cut() {
 
     cluster.set_cut(false);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after the cut')"]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
 
     let drained = near_target.json(&["node", "drain", "site1"]).unwrap();
     assert_eq!(drained["stranded_jobs"][0], cluster.job.name, "{drained}");

@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
-use std::time::Duration;
 
 use peer_cluster::job_table::JobRecord;
 use peer_schema::stable_hash::hex256;
@@ -73,7 +72,7 @@ fn restore_never_changes_a_job_position() {
 
     // A position that went back, or a new copy, would bring row 1 again. One that went forward would miss row 3.
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.await_equal(Duration::from_secs(20));
+    cluster.await_equal();
     cluster.on_target(&["DELETE FROM {}.t"]);
     assert_eq!(restore(&cluster), "kept");
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);

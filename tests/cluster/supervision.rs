@@ -5,16 +5,13 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
 use serde_json::Value;
 use support::peers::{PeerGroup, TestPeer};
-use support::wait::until;
+use support::wait::{deadline, until};
 use tempfile::TempDir;
 
 use crate::support;
-
-const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The components whose first failure ends the peer. Every other component must be restarted.
 const NOT_RESTARTABLE: [&str; 5] = ["gossip", "job-table", "placement", "tasks", "transport"];
@@ -69,11 +66,11 @@ fn get_from(mut stream: impl Read + Write, path: &str) -> (u16, String) {
 fn get(peer: &TestPeer, failing: &str, path: &str) -> (u16, String) {
     if failing == "http-listener" {
         let stream = UnixStream::connect(peer.run_file().with_file_name("peer.sock")).unwrap();
-        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.set_read_timeout(Some(deadline())).unwrap();
         return get_from(stream, path);
     }
     let stream = TcpStream::connect(peer.run_field("http")).unwrap();
-    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    stream.set_read_timeout(Some(deadline())).unwrap();
     get_from(stream, path)
 }
 
@@ -83,7 +80,7 @@ fn ready(peer: &TestPeer, failing: &str) -> (u16, Value) {
 }
 
 fn await_ready_status(peer: &TestPeer, failing: &str, wanted: u16) -> Value {
-    until(&format!("/v1/ready answers {wanted} for {failing}"), DEADLINE, || {
+    until(&format!("/v1/ready answers {wanted} for {failing}"), || {
         let (status, body) = ready(peer, failing);
         (status == wanted).then_some(body)
     })
@@ -100,7 +97,7 @@ fn assert_replicates(from: &TestPeer, to: &TestPeer) {
     let profile = format!("profile:from-{}", from.name);
     from.json(&["alerts", "set", &profile, "lag=2h"]).unwrap();
     for command in [&["alerts"][..], &["cluster", "audit"]] {
-        until(&format!("{command:?} on {} shows {profile}", to.name), DEADLINE, || {
+        until(&format!("{command:?} on {} shows {profile}", to.name), || {
             to.json(command).unwrap().to_string().contains(&profile).then_some(())
         });
     }
@@ -132,7 +129,7 @@ fn failed_component_is_reported_and_restarted() {
     }
 
     let shell = TcpStream::connect(peer.run_field("admin")).unwrap();
-    shell.set_read_timeout(Some(DEADLINE)).unwrap();
+    shell.set_read_timeout(Some(deadline())).unwrap();
     assert!(BufReader::new(shell).lines().next().unwrap().is_ok());
     peers.add("other", "dc1", &[]);
     peers.await_members(2);

@@ -1,14 +1,13 @@
 //! An operator who runs a peer, and who answers every stop with the commands that the job suggests.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 
 use crate::combinations::topology::Job;
-use crate::combinations::{Failure, Outcome, setting, variable};
+use crate::combinations::{Failure, Outcome, variable};
 use crate::support::peers::PeerGroup;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+use crate::support::wait::{Pending, try_until};
 
 /// A job that stops more often than this in one round does not converge.
 const STOPS_MAX: usize = 12;
@@ -100,23 +99,28 @@ impl Operator {
 
     /// Waits until `is_reached` accepts the status of a running job. Resumes the job and answers its stops on the way.
     pub fn drive(&mut self, job: Job, mut is_reached: impl FnMut(&Value) -> bool) -> Outcome {
-        let deadline = Instant::now() + Duration::from_secs(setting("TIMEOUT", 90));
-        loop {
-            let status = self.status(job)?;
-            if status["failure"].is_object() {
-                self.answer(job, &status["failure"])?;
-            } else if status["holds"].as_array().is_some_and(|holds| !holds.is_empty()) {
-                self.run(&["resume", job.name])?;
-            } else if is_reached(&status) {
-                self.note(&format!("-- {} is {}", job.name, status["state"]));
-                return Ok(());
+        let waited = try_until(&format!("{} reaches its goal", job.name), || {
+            match self.step(job, &mut is_reached) {
+                Ok(None) => Ok(Ok(())),
+                Ok(Some(status)) => Err(Pending::job(&status)),
+                Err(failure) => Ok(Err(failure)),
             }
-            if Instant::now() > deadline {
-                let fields = ["headline", "errors", "position", "copy"].map(|field| format!("{field} = {}", status[field]));
-                return Err(Failure::Hang(fields.join("\n  ")));
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        });
+        waited.map_err(Failure::Hang)?
+    }
+
+    /// Does what the job's status asks for. Returns that status, or `None` if `is_reached` accepts it.
+    fn step(&mut self, job: Job, is_reached: &mut impl FnMut(&Value) -> bool) -> Outcome<Option<Value>> {
+        let status = self.status(job)?;
+        if status["failure"].is_object() {
+            self.answer(job, &status["failure"])?;
+        } else if status["holds"].as_array().is_some_and(|holds| !holds.is_empty()) {
+            self.run(&["resume", job.name])?;
+        } else if is_reached(&status) {
+            self.note(&format!("-- {} is {}", job.name, status["state"]));
+            return Ok(None);
         }
+        Ok(Some(status))
     }
 
     /// Returns the statements that `peer status` tells the operator to run on the target.

@@ -1,14 +1,10 @@
 //! Rows that do not fit, as a person meets them: real servers, real peers, every command (docs/algorithms/fenced-commit.md#counts).
 
-use std::time::Duration;
-
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::servers;
 
 use crate::support;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// One peer that streams a table with rows 1 to 9.
 fn streaming(word: &str) -> TestCluster {
@@ -21,7 +17,7 @@ fn started(mut cluster: TestCluster) -> TestCluster {
         .on_source(&["INSERT INTO {}.a (id, v) VALUES (1,'a'),(2,'b'),(3,'c'),(4,'d'),(5,'e'),(6,'f'),(7,'g'),(8,'h'),(9,'i')"]);
     cluster.peers.add("one", "dc1", &[]);
     cluster.start_job();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster
 }
 
@@ -46,7 +42,7 @@ fn skip(cluster: &TestCluster, gtid: &str) -> Result<Value, String> {
 }
 
 fn await_row(cluster: &TestCluster, id: u32, value: &str) {
-    support::wait::until(&format!("row {id} is {value}"), LIMIT, || {
+    support::wait::until(&format!("row {id} is {value}"), || {
         let found = cluster.text(&servers().target, &format!("SELECT v FROM {{}}.a WHERE id = {id}"));
         (found == value).then_some(())
     });
@@ -95,7 +91,7 @@ fn conflict_pauses_the_job_until_the_row_is_repaired() {
 
     cluster.on_target(&["INSERT INTO {}.a VALUES (5, 'e')"]);
     cluster.job_command("resume");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.await_status("the owner counts it", |status| status["totals"]["conflicts"] == 1);
     assert_eq!(told(&conflicts(&cluster)), ["missing (5) resolved"]);
 }
@@ -159,7 +155,7 @@ fn conflicts_are_resolved_once_despite_repeated_kills() {
     cluster.on_source(&[
         "INSERT INTO {}.a WITH RECURSIVE n AS (SELECT 100 i UNION ALL SELECT i + 1 FROM n WHERE i < 499) SELECT i, 'x' FROM n",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     // Every tenth row is gone: each conflict is met exactly once, whoever dies.
     cluster.on_target(&["DELETE FROM {}.a WHERE id >= 100 AND id % 10 = 0"]);
     let update = |id: u32| format!("UPDATE {{}}.a SET v = 'y{id}' WHERE id = {id}");
@@ -170,7 +166,7 @@ fn conflicts_are_resolved_once_despite_repeated_kills() {
         cluster.peers.peer_mut("one").kill();
         cluster.peers.peer_mut("one").restart(None);
     }
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let list = conflicts(&cluster);
     assert_eq!(
         (&list["total"], &list["pruned"]),
@@ -216,7 +212,7 @@ fn policy_change_resolves_a_conflict_in_a_large_group() {
     await_row(&cluster, 599, "n");
     assert_eq!(told(&conflicts(&cluster)), ["missing (9) target-wins"]);
     cluster.on_target(&["DELETE FROM {}.a WHERE id = 1000"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 /// Column, a value, one that only differs where a comparison is careless.
@@ -267,7 +263,7 @@ fn image_check_compares_every_type_byte_by_byte() {
     peer(&cluster, &["set", &cluster.job.name, "sink.on_conflict=source-wins"]).expect("set");
     // All rows change, those that are equal too: none of them is taken for another one.
     cluster.on_source(&["UPDATE {}.a SET v = 'changed'"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let mut found = told(&conflicts(&cluster));
     found.sort();
     let expected: Vec<String> = (100..100 + CARELESS.len())
@@ -278,7 +274,7 @@ fn image_check_compares_every_type_byte_by_byte() {
 }
 
 fn await_row_exists(cluster: &TestCluster, id: usize) {
-    support::wait::until(&format!("row {id} is there"), LIMIT, || {
+    support::wait::until(&format!("row {id} is there"), || {
         (cluster.target_number(&format!("SELECT COUNT(*) FROM {{}}.a WHERE id = {id}")) == 1).then_some(())
     });
 }

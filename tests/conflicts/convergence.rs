@@ -80,7 +80,7 @@ impl Writers {
 
     fn await_commits(&self, more: u64) {
         let wanted = self.commits.load(Ordering::Relaxed) + more;
-        until("the writers get on", Duration::from_secs(120), || {
+        until("the writers get on", || {
             (self.commits.load(Ordering::Relaxed) >= wanted).then_some(())
         });
     }
@@ -253,7 +253,7 @@ fn row_deleted_by_a_cascade_is_not_resurrected() {
         &["UPDATE {}.child SET stamp = 2", "DELETE FROM {}.t"],
         &["UPDATE {}.child SET stamp = 1"],
     );
-    until("the conflict is met", Duration::from_secs(60), || {
+    until("the conflict is met", || {
         (sites.cli(&["conflicts", "1-0"])["total"] != 0).then_some(())
     });
     assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.child"), "0");

@@ -8,10 +8,10 @@ use peer_mysql::source::binlog::{BinlogReader, ReaderOptions, Scope};
 use peer_replication::stream::{Origin, ReaderEvent, TransactionSet, TxnPart};
 use peer_schema::row::Change;
 use peer_schema::table::SchemaId;
-use tokio::time::timeout;
 
 use crate::support::servers::servers;
 use crate::support::target::{SOURCE_UUID, TargetFixture, database, fold, insert, part, with_connector};
+use crate::support::wait::until_ready;
 
 const ELSEWHERE: &str = "00000000-0000-0000-0000-000000000002";
 
@@ -45,10 +45,7 @@ async fn apply(target: &mut Target, fixture: &TargetFixture, number: u64, origin
 async fn origins(reader: &mut BinlogReader, count: usize) -> Vec<Origin> {
     let (mut found, mut origin, mut has_rows) = (Vec::new(), Origin::default(), false);
     while found.len() < count {
-        let event = timeout(Duration::from_secs(60), reader.next())
-            .await
-            .expect("an event")
-            .unwrap();
+        let event = until_ready("an event", reader.next()).await.unwrap();
         match event {
             ReaderEvent::Begin { .. } => (origin, has_rows) = (Origin::default(), false),
             ReaderEvent::Changes { .. } => has_rows = true,

@@ -1,7 +1,5 @@
 //! Sites that are all written to: pairs, rings and stars of jobs with a loop guard, in which no change goes round.
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
 use crate::support::line::Line;
@@ -19,7 +17,7 @@ fn p1_keyless_rows_reach_each_site_once_despite_a_kill() {
     sites.on_site(1, &[MANY_ROWS]);
     let lock = sites.lock_on_target("bag");
     sites.on_site(0, &[MANY_ROWS]);
-    until("the transaction waits on the target", Duration::from_secs(20), || {
+    until("the transaction waits on the target", || {
         sites.cli(&["status", "0-1"])["sink"].get("now").map(drop)
     });
     sites.peers.restart_all();
@@ -103,7 +101,7 @@ fn concurrent_ddl_on_one_table_reaches_both_sites() {
     sites.cli(&["stop", "0-1", "--fence"]);
     sites.on_site(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
     sites.on_site(1, &["ALTER TABLE {}.t ADD n INT", "INSERT INTO {}.bag VALUES (1, 'behind')"]);
-    until("the new column has arrived", Duration::from_secs(60), || {
+    until("the new column has arrived", || {
         (sites.site_text(0, "SELECT COUNT(*) FROM {}.bag") == "1").then_some(())
     });
     sites.cli(&["resume", "0-1"]);
@@ -237,7 +235,7 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
         cluster.cli(&["submit", file.to_str().unwrap(), "--allow-missing"]);
         cluster.await_job_state(&format!("from{from}"), "streaming");
     }
-    let limit = std::time::Duration::from_secs(60);
+
     let count = |site: usize, condition: &str| {
         cluster.text(
             &sites[site].primary(),
@@ -254,7 +252,7 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
                     &sites[site].primary(),
                     &[&format!("INSERT INTO {{}}.t VALUES ({site}, 'deleted')")],
                 );
-                until("the other site has the row", limit, || {
+                until("the other site has the row", || {
                     (count(other, &format!("id = {site}")) == "1").then_some(())
                 });
                 sites[site].fail_over(&cluster);
@@ -280,7 +278,7 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
     });
     for site in [0, 1, 0] {
         let executed = cluster.runtime.block_on(sites[site].primary().executed()).to_string();
-        cluster.cli(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
+        cluster.cli(&["wait", &format!("from{site}"), "--gtid", &executed]);
     }
     assert_eq!(
         cluster.runtime.block_on(schema_difference(

@@ -1,7 +1,5 @@
 //! What a job needs to know before it deletes a row or a column, beyond the single events of the decision table.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 
 use super::cell::is_settled;
@@ -321,7 +319,7 @@ fn await_statement(cluster: &TestCluster, prefix: &str) {
     let running = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND time > 1 AND info LIKE '{prefix}%`{{}}`.`t`%'"
     );
-    until("the job waits for a lock", Duration::from_secs(60), || {
+    until("the job waits for a lock", || {
         (cluster.target_number(&running) > 0).then_some(())
     });
 }

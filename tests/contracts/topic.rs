@@ -6,7 +6,7 @@ use super::cell::{is_settled, read};
 use super::statements::{cause, create_tables};
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::{LIMIT, summarize};
+use crate::support::kafka::summarize;
 use crate::support::servers::Server;
 use crate::support::wait::until;
 
@@ -38,7 +38,7 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
         cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     }
     cluster.on_source(&[&format!("INSERT IGNORE INTO {table} (id, v) VALUES (7, 'end')")]);
-    let records = until("the last row is published", LIMIT, || {
+    let records = until("the last row is published", || {
         Some(cluster.read_topic("{}.{}.t")).filter(|records| records.iter().any(|record| record.key["id"] == 7))
     });
     let has_row = |id: u32| {

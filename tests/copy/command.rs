@@ -15,7 +15,6 @@ use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
 use crate::support::writer::Writer;
 
-const LIMIT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "p@ss/word";
 /// Unlike a stock server, a test server is not durable.
 const DURABILITY_WARNING: &str = "PEER1814";
@@ -113,7 +112,7 @@ impl CopyUser {
         let log = self.home.path().join("log");
         let mut command = self.command(&self.url(self.target), &["--follow"]);
         let mut following = command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
-        until("it follows", LIMIT, || {
+        until("it follows", || {
             let text = fs::read_to_string(&log).unwrap();
             assert!(following.try_wait().unwrap().is_none(), "{text}");
             text.contains("Following").then_some(())
@@ -335,7 +334,7 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     let user = CopyUser::new("resumed", &[]);
     user.follow_and_kill(|| {
         user.cluster.on_source(&["CALL {}.place(3)"]);
-        until("the change arrives", LIMIT, || {
+        until("the change arrives", || {
             (user.on_target("SELECT COUNT(*) FROM {}.orders") == "3").then_some(())
         });
         let restart = ["--restart", "--existing-table", "truncate"];
@@ -478,7 +477,7 @@ fn missing_table_is_replicated_once_it_is_created() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     cluster.await_rows(servers().target, "1a");
 }
 

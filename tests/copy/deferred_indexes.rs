@@ -7,8 +7,8 @@ use support::cluster::TestCluster;
 use support::servers::servers;
 
 use crate::support;
+use crate::support::control_clock::ControlClock;
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// The start of the statement that builds the indexes.
 const INDEX_BUILD: &str = "ALTER TABLE `{}`";
 
@@ -94,7 +94,7 @@ fn await_indexing(cluster: &TestCluster) -> Value {
 /// Everything is there, indexes in their order included.
 fn end(cluster: &TestCluster) {
     cluster.await_state("streaming");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let left = format!("SELECT COUNT(*) FROM {}.copy WHERE state <> 'done'", cluster.schema.meta);
     assert_eq!(cluster.target_number(&left), 0);
 }
@@ -158,7 +158,7 @@ fn p3_new_owner_finishes_the_deferred_indexes() {
     let reader = cluster.read_on_target("t");
     remove_rate_limit(&cluster);
     await_indexing(&cluster);
-    support::wait::until("the target works on the indexes", LIMIT, || {
+    support::wait::until("the target works on the indexes", || {
         (cluster.target_lock_waiters(INDEX_BUILD).len() == 1).then_some(())
     });
     kill_sink(&mut cluster);
@@ -203,12 +203,14 @@ fn copy_only_job_is_done_only_after_its_indexes_are_built() {
     cluster.job_command("pause");
     cluster.await_state("paused");
     // The server looks each second whether the session that waits is still there.
-    support::wait::until("its ALTER has ended too", Duration::from_secs(10), || {
+    let clock = ControlClock::start();
+    support::wait::until("its ALTER has ended too", || {
         cluster.target_lock_waiters(INDEX_BUILD).is_empty().then_some(())
     });
+    clock.assert_within(Duration::from_secs(30), "the ALTER ends with the pause");
     cluster.job_command("resume");
     await_indexing(&cluster);
     drop(reader);
     cluster.await_state("done");
-    cluster.await_equal(Duration::ZERO);
+    cluster.assert_equal();
 }

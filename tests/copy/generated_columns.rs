@@ -1,7 +1,5 @@
 //! Generated columns that a server computes differently, or not at all.
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, use_pair};
 use crate::support::wait::until;
@@ -32,7 +30,7 @@ fn unportable_column_is_filled_from_the_source_unless_the_target_generates_it() 
             &format!("UPDATE {{}}.{table} SET j = '[false]' WHERE id = 2"),
         ]);
         let rows = format!("SELECT IFNULL(GROUP_CONCAT(id, '=', v ORDER BY id), '') FROM {{}}.{table}");
-        until("the target has the source's values", Duration::from_secs(10), || {
+        until("the target has the source's values", || {
             (cluster.text(&servers().target, &rows) == "1=1,2=0").then_some(())
         });
     }
@@ -49,7 +47,7 @@ fn unportable_column_is_filled_from_the_source_unless_the_target_generates_it() 
     cluster.on_source(&["ALTER TABLE {}.computed ADD r DOUBLE DEFAULT (RAND())"]);
     let default = "SELECT IFNULL(MAX(column_default), '') FROM information_schema.columns \
                    WHERE table_schema = '{}' AND column_name = 'r'";
-    until("the new column has the source's values", Duration::from_secs(30), || {
+    until("the new column has the source's values", || {
         // The two servers print a DOUBLE differently, so the values are not compared as text.
         let is_equal = cluster.text(&servers().target, default) == "rand()"
             && cluster.runtime.block_on(cluster.difference("computed")).is_none();

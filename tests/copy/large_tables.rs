@@ -1,14 +1,11 @@
 //! What a copy does only after the first chunks of a table: it reads with several connections, and asks for fewer JSON value types.
 
-use std::time::Duration;
-
 use tokio_util::sync::CancellationToken;
 
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, servers};
 use crate::support::traffic::pace;
 
-const LIMIT: Duration = Duration::from_secs(120);
 const ROWS: u32 = 24_000;
 
 fn fill(cluster: &TestCluster, columns: &str, values: &str) {
@@ -42,7 +39,7 @@ fn p1_busy_table_is_read_with_several_connections() {
     cluster.await_state("streaming");
     stop.cancel();
     cluster.runtime.block_on(writer).unwrap();
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let readers =
         "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log WHERE argument LIKE 'SELECT `id`, `n`, `v` FROM `{}`.`t`%'";
     assert!(cluster.text(&source, readers).parse::<u32>().unwrap() > 1);
@@ -65,7 +62,7 @@ fn p1_json_value_types_that_first_occur_late_in_a_table_are_kept() {
     ]);
     cluster.submit_tables(&["t"]);
     cluster.await_state("streaming");
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let types = ["price", "day", "count", "new[0]", "new[1]", "new[2]"].map(|path| format!("JSON_TYPE(doc->'$.{path}')"));
     let sql = format!(
         "SELECT GROUP_CONCAT(CONCAT_WS(' ', {}) ORDER BY id) FROM {{}}.t WHERE id % 4000 = 0",

@@ -121,6 +121,7 @@ async fn connections_are_reused_and_closed_when_idle() {
         complete(&mut target).await.expect("committed");
     }
     assert_eq!(fixture.sessions().await, before + 1);
+    // An idle connection is closed after 5 s. A longer pause has the same result.
     tokio::time::sleep(std::time::Duration::from_millis(5_100)).await;
     target.maintain(true).await.expect("alive");
     assert_eq!(fixture.sessions().await, before);

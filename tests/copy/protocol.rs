@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 
 use crate::support;
 use crate::support::target::with_connector;
+use crate::support::wait::STALL_MAX;
 
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 
@@ -354,7 +355,7 @@ async fn copy_under_writers(mut fixture: CopyFixture, statements: fn(u64) -> Str
                 }
             },
             failed = stages.join_next() => panic!("a stage ended: {failed:?}"),
-            () = tokio::time::sleep(Duration::from_secs(60)) => panic!("nothing moves"),
+            () = tokio::time::sleep(STALL_MAX) => panic!("nothing moves"),
         }
     }
     let range = KeyRange { low: None, high: None };

@@ -6,8 +6,6 @@ use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, Server};
 use crate::support::writer::Writer;
 
-const LIMIT: Duration = Duration::from_secs(120);
-
 /// Returns a derived table with the numbers `n` from 1 to `count`, at most 100,000.
 fn numbers(count: u32) -> String {
     let digits = "(SELECT 0 d UNION SELECT 1 UNION SELECT 2 UNION SELECT 3 UNION SELECT 4 UNION SELECT 5 UNION SELECT 6 UNION SELECT 7 \
@@ -25,14 +23,17 @@ fn cluster_on(source: Server, word: &str, tables: &[&str]) -> TestCluster {
     cluster
 }
 
-/// Runs the job, and keeps writing until its copy has ended. The job must outrun the writer, so schedule each caller to run alone
-/// in `.config/nextest.toml`.
+/// Runs the job, and keeps writing until its copy has ended. A job suspends its copy while it lags, which a busy machine can make
+/// permanent, so the writer pauses for that time.
 fn copy_under_writes(cluster: &TestCluster, pause: Duration, statement: fn(u64) -> String) {
     let writer = Writer::start(cluster.source, &cluster.schema.base, pause, statement);
     cluster.submit();
-    cluster.await_progress("the copy has ended", |status| status["state"] == "streaming");
+    cluster.await_progress("the copy has ended", |status| {
+        writer.pause_after(if status["copy"]["held"].is_null() { u64::MAX } else { 0 });
+        status["state"] == "streaming"
+    });
     writer.stop();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -54,7 +55,7 @@ fn p16_large_keyless_table_is_copied_and_resynchronized_in_bounded_memory() {
         "INSERT INTO {}.log VALUES (-1, 'stale'), (0, 'same')",
     ]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let peak = cluster.peers.any().peak_mib();
     assert!(peak < 250, "{peak} MiB");
 }
@@ -150,7 +151,7 @@ fn p16_cascade_at_the_end_of_a_large_transaction_restarts_the_table() {
     ]);
     cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
     cluster.await_state("streaming");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn p16_every_key_is_read_by_index_ranges() {
     }
     cluster.job.extra = "[source.snapshot]\nchunk_rows = 100\n".into();
     cluster.start_job();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     for table in tables {
         let sql = format!(
             "SELECT CAST(COUNT_FETCH AS CHAR) FROM performance_schema.table_io_waits_summary_by_table \

@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use peer_mysql::activity::Process;
@@ -46,11 +45,9 @@ async fn semisync_server() -> Server {
 async fn start_delayed_commit(server: Server, statement: String, tasks: &mut JoinSet<()>) {
     server.run(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]).await;
     tasks.spawn(async move { server.run(&[&statement]).await });
-    until_async(
-        "a commit that waits for its acknowledgement",
-        Duration::from_secs(20),
-        || async { (server.sessions(awaits_semisync_ack).await.len() == 1).then_some(()) },
-    )
+    until_async("a commit that waits for its acknowledgement", || async {
+        (server.sessions(awaits_semisync_ack).await.len() == 1).then_some(())
+    })
     .await;
 }
 
@@ -84,7 +81,7 @@ async fn chunk_waits_for_a_delayed_commit(server: Server) {
     {
         let mut waiting = std::pin::pin!(fixture.await_visibility());
         let is_blocked = |process: &Process| process.statement.starts_with("SELECT WAIT_FOR_EXECUTED") && process.seconds > 0;
-        let blocked = until_async("the reader waits on the server", Duration::from_secs(20), || async {
+        let blocked = until_async("the reader waits on the server", || async {
             server.sessions(is_blocked).await.pop()
         });
         tokio::select! {
@@ -294,10 +291,7 @@ async fn interrupt<T>(fixture: &CopyFixture, reading: impl Future<Output = T>) -
     };
     let mut conn = source.conn().await;
     let killing = async {
-        let reader = until_async("the read", Duration::from_secs(20), || async {
-            source.sessions(is_read).await.pop()
-        })
-        .await;
+        let reader = until_async("the read", || async { source.sessions(is_read).await.pop() }).await;
         // The statement fails if the reader has just finished and disconnected.
         drop(conn.query_drop(format!("KILL QUERY {reader}")).await);
         std::future::pending().await

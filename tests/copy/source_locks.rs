@@ -1,9 +1,11 @@
 //! The users of a source come first: no statement of theirs waits for a job, whatever they do to their tables and whatever state the job is in.
 //!
-//! The server enforces the limit of promise P12: a statement fails if it waits for a lock longer than its session's timeout.
+//! Promise P12 limits a lock wait to a second. `limit_lock_waits` measures it against a control session on the same server.
 
+use std::cell::Cell;
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -27,26 +29,65 @@ use tokio::task::JoinHandle;
 
 use crate::support;
 use crate::support::target::with_connector;
+use crate::support::wait::{Pending, deadline, until, until_async, until_ready};
 
 /// The longest lock wait that a job may cause, in seconds.
 const WAIT_MAX_SECONDS: u32 = 1;
 /// Tables that are only altered and written: the more there are, the longer a job looks at them when it starts.
 const ALTERED: usize = 60;
-/// How long the application runs against the started job in each round.
-const EXPOSURE: Duration = Duration::from_secs(5);
+/// The rounds of the application's writer, about 10 ms each, that every start of the job is exposed to.
+const EXPOSURE_ROUNDS: u64 = 400;
+/// One step of the control session.
+const STEP_MS: u32 = 50;
 
-/// Opens a session whose statements fail after they have waited this long for a lock.
-async fn session_with_lock_timeout(server: Server, seconds: u32) -> Conn {
+/// Opens a session of the application. It takes no row locks to read, so only a job can make it wait for one, and fail.
+async fn user_session(server: Server) -> Conn {
     let mut conn = server.conn().await;
-    let timeouts = format!("SET SESSION lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
-    conn.query_drop(timeouts).await.unwrap();
+    let settings = format!("SET SESSION innodb_lock_wait_timeout = {WAIT_MAX_SECONDS}, transaction_isolation = 'READ-COMMITTED'");
+    conn.query_drop(settings).await.unwrap();
     conn
+}
+
+/// Panics when a statement of these sessions has waited for a table for `seconds`, and never returns otherwise.
+///
+/// The time is counted in the steps of a control session, which sleeps on the server and needs no lock. A busy machine delays that
+/// session as it delays the job's own probes. A step does not count while one of the sessions is slowly executing, and may hold the lock.
+async fn limit_lock_waits(server: Server, sessions: Vec<u64>, seconds: u32) {
+    let is_waiting = |process: &Process| {
+        process.state.starts_with("Waiting for") && ["lock", "flush"].iter().any(|end| process.state.ends_with(end))
+    };
+    let mut control = server.conn().await;
+    // The statements of the previous step, and the number of steps for which each has waited.
+    let mut previous: HashMap<(u64, String), u32> = HashMap::new();
+    loop {
+        let mut processes: Vec<Process> = control.query("SHOW FULL PROCESSLIST").await.unwrap();
+        processes.retain(|process| sessions.contains(&process.id) && !process.statement.is_empty());
+        let key = |process: &Process| (process.id, process.statement.clone());
+        let is_executing = processes
+            .iter()
+            .any(|process| !is_waiting(process) && previous.contains_key(&key(process)));
+        let mut current = HashMap::new();
+        for process in &processes {
+            let earlier = previous.get(&key(process)).copied().unwrap_or(0);
+            let steps = earlier + u32::from(is_waiting(process) && !is_executing);
+            assert!(
+                steps * STEP_MS < seconds * 1000,
+                "waited for {seconds} s: {}",
+                process.statement
+            );
+            current.insert(key(process), steps);
+        }
+        previous = current;
+        control.query_drop(format!("DO SLEEP({STEP_MS} / 1000)")).await.unwrap();
+    }
 }
 
 /// An application that changes its tables and their definitions without end.
 struct Application {
     stop: Arc<AtomicBool>,
+    rounds: Arc<AtomicU64>,
     workers: Vec<JoinHandle<()>>,
+    control: JoinHandle<()>,
 }
 
 /// One session of it.
@@ -100,11 +141,12 @@ async fn truncate(mut worker: Worker) {
     }
 }
 
-async fn write(mut worker: Worker) {
+async fn write(mut worker: Worker, rounds: Arc<AtomicU64>) {
     for number in 0.. {
         if !worker.continues_after(10).await {
             return;
         }
+        rounds.fetch_add(1, Ordering::Relaxed);
         let (id, table) = (number % 500, number % ALTERED);
         worker
             .run(&format!("REPLACE INTO {{}}.live (id, v) VALUES ({id}, '{number}')"))
@@ -130,30 +172,57 @@ async fn read(mut worker: Worker) {
 
 impl Application {
     async fn start(server: Server, base: &str) -> Self {
-        let mut application = Self {
-            stop: Arc::default(),
-            workers: Vec::new(),
+        let (stop, rounds) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let mut sessions = Vec::new();
+        let mut worker = async || {
+            let conn = user_session(server).await;
+            sessions.push(conn.id().into());
+            Worker {
+                conn,
+                base: base.to_owned(),
+                stop: stop.clone(),
+            }
         };
-        let worker = async || Worker {
-            conn: session_with_lock_timeout(server, WAIT_MAX_SECONDS).await,
-            base: base.to_owned(),
-            stop: application.stop.clone(),
-        };
-        application.workers = vec![
+        let workers = vec![
             tokio::spawn(swap(worker().await)),
             tokio::spawn(alter(worker().await)),
             tokio::spawn(truncate(worker().await)),
-            tokio::spawn(write(worker().await)),
+            tokio::spawn(write(worker().await, rounds.clone())),
             tokio::spawn(read(worker().await)),
         ];
-        application
+        let control = tokio::spawn(limit_lock_waits(server, sessions, WAIT_MAX_SECONDS));
+        Self {
+            stop,
+            rounds,
+            workers,
+            control,
+        }
+    }
+
+    fn await_rounds(&self, more: u64) {
+        let wanted = self.rounds.load(Ordering::Relaxed) + more;
+        until("the application writes", || {
+            assert!(!self.control.is_finished(), "a statement of the application waited too long");
+            assert!(
+                !self.workers.iter().any(JoinHandle::is_finished),
+                "a statement of the application failed"
+            );
+            match self.rounds.load(Ordering::Relaxed) {
+                rounds if rounds < wanted => Err(Pending::seen(rounds)),
+                _ => Ok(()),
+            }
+        });
     }
 
     async fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
         for worker in self.workers {
-            worker.await.expect("a statement of the application failed");
+            until_ready("the application ends", worker)
+                .await
+                .expect("a statement of the application failed");
         }
+        assert!(!self.control.is_finished(), "a statement of the application waited too long");
+        self.control.abort();
     }
 }
 
@@ -187,19 +256,23 @@ fn p12_job_never_blocks_application_writes_or_ddl() {
         cluster.await_progress("the job is copying or streaming", |status| {
             status["state"] == "copying" || status["state"] == "streaming"
         });
-        std::thread::sleep(EXPOSURE);
+        application.await_rounds(EXPOSURE_ROUNDS);
     }
     users.block_on(application.end());
 
-    cluster.await_equal(Duration::from_secs(120));
+    cluster.await_equal();
     let keyless = cluster.runtime.block_on(cluster.difference("keyless"));
     assert_eq!(keyless, None);
 }
 
 /// Runs a user's statement, which must not wait for a lock longer than `seconds`.
 async fn run_within(seconds: u32, sql: &str) {
-    let mut conn = session_with_lock_timeout(servers().source, seconds).await;
-    conn.query_drop(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    let mut conn = user_session(servers().source).await;
+    let control = limit_lock_waits(servers().source, vec![conn.id().into()], seconds);
+    tokio::select! {
+        outcome = conn.query_drop(sql) => outcome.unwrap_or_else(|error| panic!("{sql}: {error}")),
+        () = control => unreachable!("the control ends only with a panic"),
+    }
 }
 
 /// What a job finds out about a table.
@@ -237,7 +310,17 @@ async fn slow_table(schema: &TestSchema, columns: &str) -> TableName {
 /// Renames a table while `reading` reads it for seconds, and returns the outcome of the read.
 async fn rename_during<T>(name: &TableName, reading: impl Future<Output = T>) -> T {
     let renaming = async {
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        // Only a statement that computes the slow column takes this long.
+        let is_read = |process: &Process| {
+            process.statement.starts_with("SELECT")
+                && process.statement.contains(&*name.schema)
+                && process.statement.contains("`x`")
+                && process.seconds >= 1
+        };
+        until_async("the table is being read", async || {
+            servers().source.sessions(is_read).await.pop()
+        })
+        .await;
         run_within(WAIT_MAX_SECONDS, &format!("RENAME TABLE {name} TO {name}_old")).await
     };
     tokio::join!(renaming, reading).1
@@ -303,13 +386,25 @@ async fn writers_do_not_queue_behind_a_pending_table_lock() {
         .await
         .unwrap();
     let request = scan_of(&bag).await;
-    let writing = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (2)")).await
+    let has_ended = Cell::new(false);
+    let scanning = async {
+        let rows = scanned_rows(request).await;
+        has_ended.set(true);
+        rows
     };
-    let ((), rows) = tokio::join!(writing, scanned_rows(request));
+    // The request for the lock is pending only briefly, so writes go on during the whole scan. They take their lock, but add no row.
+    let writing = async {
+        while !has_ended.get() {
+            run_within(
+                WAIT_MAX_SECONDS,
+                &format!("INSERT INTO {table} SELECT 2 FROM DUAL WHERE FALSE"),
+            )
+            .await;
+        }
+    };
+    let ((), rows) = tokio::join!(writing, scanning);
     writer.query_drop("COMMIT").await.unwrap();
-    assert!(rows <= Some(1), "the open transaction's row was read");
+    assert!(rows <= Some(0), "the open transaction's row was read");
 }
 
 #[tokio::test]
@@ -319,13 +414,18 @@ async fn frozen_peer_loses_its_table_lock() {
     let source = servers().source;
     let bag = keyless_table(&schema).await;
     let holds_lock = |process: &Process| process.state == "User sleep" && process.statement.starts_with("SELECT SLEEP(GREATEST(");
-    let mut reading = Box::pin(scanned_rows(scan_of(&bag).await));
-    // The reader gets no time of the processor from the moment at which it has the lock.
-    while source.sessions(holds_lock).await.is_empty() {
-        let step = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context)));
-        assert!(step.await.is_pending(), "the table was never locked");
-        tokio::time::sleep(Duration::from_micros(200)).await;
-    }
+    // The reader is not polled from the moment at which it has the lock. If the lock ends before it is seen, another scan begins.
+    let _frozen = until_async("a scan holds the lock", async || {
+        let mut reading = Box::pin(scanned_rows(scan_of(&bag).await));
+        while source.sessions(holds_lock).await.is_empty() {
+            let step = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context)));
+            if step.await.is_ready() {
+                return None;
+            }
+        }
+        Some(reading)
+    })
+    .await;
     run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {} VALUES (1)", bag.name)).await;
 }
 
@@ -351,9 +451,7 @@ async fn scan_of_a_frozen_peer_ends_only_when_a_statement_waits_for_its_table() 
     }
     // The scan is not polled again. It must outlast the timeout that ends the read of a chunk.
     let is_scan = |process: &Process| process.statement.contains(&format!("FROM `{}`.`big` WHERE", schema.base));
-    support::wait::until_async("the scan has waited for 3 s", Duration::from_secs(30), || async {
-        let scans = source.sessions(is_scan).await;
-        assert_eq!(scans.len(), 1);
+    until_async("the scan has waited for 3 s", async || {
         source
             .sessions(|process| is_scan(process) && process.seconds >= 3)
             .await
@@ -378,7 +476,7 @@ async fn peer_that_stops_reading_results_releases_the_table() {
         .await;
     let mut frozen = session::connect_for_rows(&with_connector(&database(source))).await.unwrap();
     // The first row is taken, the others fill the buffers between the two.
-    let unread = frozen.with_timeout(Duration::from_secs(60), "a read", async |conn| {
+    let unread = frozen.with_timeout(deadline(), "a read", async |conn| {
         conn.query_iter(format!("SELECT v FROM {table}")).await.map(drop)
     });
     unread.await.unwrap();

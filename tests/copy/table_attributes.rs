@@ -3,13 +3,9 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use support::accounts;
 use support::cluster::TestCluster;
 use support::servers::{self, Server, servers};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// The number that the next row of a table gets.
 fn next_auto_increment(cluster: &TestCluster, server: &Server, table: &str) -> u64 {
@@ -63,7 +59,7 @@ fn auto_increment_counter_is_carried_over() {
         "INSERT INTO {}.before (id, v) VALUES (1000000, 'the last')",
         "DELETE FROM {}.before WHERE id = 1",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.job_command("pause");
     cluster.await_state("paused");
     let next = |server: &Server| TABLES.map(|table| next_auto_increment(&cluster, server, table));
@@ -84,7 +80,7 @@ fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
     cluster.start_job();
     // Another one serves, and its name is free again.
     cluster.on_source(&["ALTER TABLE {}.c ADD INDEX i (pid, x)"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.on_source(&[
         "ALTER TABLE {}.c ADD INDEX c_p (x)",
         // One of its own name takes its place; and both in one statement.
@@ -93,7 +89,7 @@ fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
         "INSERT INTO {}.p VALUES (1, 'x')",
         "INSERT INTO {}.e VALUES (1, 'x', 1, 1)",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     // One that a user made stays until a user drops it, however far ahead the source is.
     cluster.job_command("pause");
     cluster.await_state("paused");
@@ -104,7 +100,7 @@ fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
         "INSERT INTO {}.d VALUES (2, 'x', 1, 1)",
     ]);
     cluster.job_command("resume");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -137,9 +133,7 @@ fn json_doubles_survive_a_target_that_misparses_them() {
         cluster.text(server, sql)
     };
     let wanted = documents(&cluster.source);
-    support::wait::until("all rows are there", LIMIT, || {
-        documents(&old).starts_with("1040 ").then_some(())
-    });
+    support::wait::until("all rows are there", || documents(&old).starts_with("1040 ").then_some(()));
     assert_eq!(documents(&old), wanted);
 }
 
@@ -163,5 +157,5 @@ fn copy_creates_tables_that_need_several_statements() {
         "INSERT INTO {}.e VALUES (1, 'x', 'y')",
     ]);
     cluster.start_job();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }

@@ -26,7 +26,7 @@ async fn load(server: Server) -> JoinSet<()> {
         let statement = format!("DO GET_LOCK('load-{}', 0), SLEEP(300)", conn.id());
         let running = format!("SELECT IS_USED_LOCK('load-{}') IS NOT NULL", conn.id());
         clients.spawn(async move { conn.query_drop(statement).await.unwrap() });
-        until_async("the client's statement is running", Duration::from_secs(10), || async {
+        until_async("the client's statement is running", || async {
             (server.number(&running).await == 1).then_some(())
         })
         .await;
@@ -47,16 +47,17 @@ async fn busy_target_gets_one_transaction_at_a_time() {
         max_threads_running: LIMIT,
     };
     target.queue_mut().set_limits(&apply, u64::MAX);
-    let (_load, deadline) = (load(servers().target).await, Instant::now() + Duration::from_secs(30));
-    for id in 1.. {
+    let _load = load(servers().target).await;
+    let mut id = 0;
+    until_async("the job backs off", async || {
+        id += 1;
         submit(&mut target, Work::Group(fixture.group(10 + id as u64, vec![insert(id, 0)]))).await;
         let has_room = target.queue().has_room();
         complete(&mut target).await.unwrap();
-        if !has_room {
-            return assert!(id > 1, "a job starts with several connections");
-        }
-        assert!(Instant::now() < deadline, "the job does not back off");
-    }
+        (!has_room).then_some(())
+    })
+    .await;
+    assert!(id > 1, "a job starts with several connections");
 }
 
 #[tokio::test]

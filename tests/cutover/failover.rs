@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, Server, servers};
+use crate::support::wait::deadline;
 
 const READ_ONLY: &str = "SET GLOBAL read_only = ON";
 const WRITABLE: &str = "SET GLOBAL read_only = OFF";
@@ -24,7 +25,7 @@ fn wait(cluster: &TestCluster, gtids: &str, limit: Duration) -> Result<(), Strin
 }
 
 fn assert_arrives(cluster: &TestCluster, gtids: &str, rows: &str) {
-    wait(cluster, gtids, Duration::from_secs(90)).unwrap_or_else(|talk| panic!("{talk}\n{:#}", cluster.status()));
+    wait(cluster, gtids, deadline()).unwrap_or_else(|talk| panic!("{talk}\n{:#}", cluster.status()));
     assert_eq!(
         cluster.text(&servers().target, "SELECT GROUP_CONCAT(id ORDER BY id) FROM {}.t"),
         rows

@@ -1,6 +1,6 @@
 //! A site with a MySQL replica: as a database group that jobs read and write, and inside a ring.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::support::cluster::TestCluster;
 use crate::support::servers::RestoreWritable;
@@ -113,7 +113,7 @@ fn p3_jobs_follow_a_database_group_to_its_new_primary() {
     sites.cli(&["group", "switch", "db", "m2"]);
     let arrived =
         || sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t") + &sites.site_text(2, "SELECT v FROM {}.marks");
-    until("rows flow both ways through the new primary", Duration::from_secs(60), || {
+    until("rows flow both ways through the new primary", || {
         (arrived() == "a,bc").then_some(())
     });
     println!("rows flowed {} ms after the command began", began.elapsed().as_millis());
@@ -143,7 +143,7 @@ fn p1_keyless_rows_are_not_repeated_on_a_new_primary_with_an_older_position() {
     );
     sites.on_site(1, &["INSERT INTO {}.bag VALUES (1)"]);
     let count = |site| sites.site_text(site, "SELECT COUNT(*) FROM {}.bag");
-    until("the row arrives", Duration::from_secs(60), || (count(0) == "1").then_some(()));
+    until("the row arrives", || (count(0) == "1").then_some(()));
     sites.on_site(0, &["SET GLOBAL super_read_only = ON"]);
     sites.replicate(second, first);
     sites.on_site(2, &["STOP REPLICA", "SET GLOBAL read_only = OFF"]);

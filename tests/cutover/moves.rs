@@ -1,7 +1,5 @@
 //! Moves that close no server: a task to another peer, and applications to a target into which two shards were merged.
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
@@ -17,13 +15,13 @@ fn moved_task_can_still_fail_over() {
             status[task]["peer"] == "other" && status["source"]["peer"] == "other"
         });
     }
-    until("the new owner logs the move", Duration::from_secs(30), || {
+    until("the new owner logs the move", || {
         let log = cluster.peers.peer("other").log();
         log.contains("sink task moved here").then_some(())
     });
     cluster.peers.peer_mut("other").kill();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.await_equal(Duration::from_secs(90));
+    cluster.await_equal();
     assert!(
         cluster
             .peers

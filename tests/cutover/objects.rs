@@ -1,13 +1,11 @@
 //! A job with `objects = true` keeps the views and routines of its schemas current, and stores the rest.
 
-use std::time::{Duration, Instant};
-
 use mysql_async::prelude::Queryable;
 
 use crate::support::random::Random;
 use crate::support::servers::{self, Server};
-use crate::support::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
-use crate::support::wait::{has_applied, until};
+use crate::support::standby::{NEW, OLD, PROMOTE, Standby};
+use crate::support::wait::{Pending, has_applied, until};
 
 /// Every view and routine with its definition and context.
 const OBJECTS: &str = "SELECT CONCAT_WS(' ', 'view', TABLE_NAME, DEFINER, SECURITY_TYPE, CHECK_OPTION, COLLATION_CONNECTION, VIEW_DEFINITION) \
@@ -100,12 +98,14 @@ fn p11_random_statements_give_the_views_and_routines_of_the_native_replica() {
         }
         sites.replicate(replica, standby.server(OLD));
         let expected = objects(&standby, replica);
-        let began = Instant::now();
-        while objects(&standby, standby.server(NEW)) != expected && began.elapsed() < LIMIT {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        let status = sites.peers.any().status("shop").unwrap();
-        assert_eq!(objects(&standby, standby.server(NEW)), expected, "seed {seed}: {status:#}");
+        until(&format!("the standby has the objects of seed {seed}"), || {
+            let found = objects(&standby, standby.server(NEW));
+            if found == expected {
+                return Ok(());
+            }
+            let status = sites.peers.any().status("shop").unwrap();
+            Err(Pending::seen(format!("found: {found:?}\nexpected: {expected:?}")).and(Pending::job(&status)))
+        });
     }
 }
 
@@ -284,7 +284,7 @@ fn job_neither_replaces_nor_drops_an_object_of_the_target() {
     standby.await_text(NEW, views, "edited,own");
     assert_eq!(sites.site_text(NEW, "SELECT c FROM {}.edited"), "2");
     assert!(standby.run(NEW, &["verify", "shop"]).contains(".edited"));
-    until("the alert", LIMIT, || {
+    until("the alert", || {
         sites
             .cli(&["alerts"])
             .to_string()

@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::support::random::Random;
-use crate::support::standby::{LIMIT, NEW, OLD, PROMOTE, Standby};
+use crate::support::standby::{NEW, OLD, PROMOTE, Standby};
 use crate::support::wait::until;
 use crate::support::{accounts, servers};
 
@@ -276,7 +276,7 @@ fn prepared_old_source_is_made_read_only_and_its_late_statements_are_saved() {
     sites.on_site(NEW, &["ALTER TABLE {}.orders ADD note TEXT"]);
     sites.set_cut(false);
     standby.await_text(OLD, "SELECT @@super_read_only", "1");
-    until("the alert", LIMIT, || {
+    until("the alert", || {
         sites.cli(&["alerts"]).to_string().contains("PEER2074").then_some(())
     });
     sites.peers.await_members(2);

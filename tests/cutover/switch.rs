@@ -103,7 +103,7 @@ fn start_stalled_switch(sites: &TestCluster, flags: &[&str]) -> (Child, LockGuar
         .any()
         .command(&["switch", "0-1", "--no-verify", "--exec-before", &hook]);
     let child = command.args(flags).spawn().unwrap();
-    until("the hook runs", Duration::from_secs(60), || signal.exists().then_some(()));
+    until("the hook runs", || signal.exists().then_some(()));
     let lock = sites.locked("BEGIN; INSERT INTO {}.marks VALUES (1, 'in the way')");
     sites.on_site(0, &["DELETE FROM {}.marks", "INSERT INTO {}.marks VALUES (1, 'last')"]);
     std::fs::remove_file(signal).unwrap();
@@ -113,9 +113,7 @@ fn start_stalled_switch(sites: &TestCluster, flags: &[&str]) -> (Child, LockGuar
 /// The same, and returns when the writes are held.
 fn holding(sites: &TestCluster, flags: &[&str]) -> (Child, LockGuard) {
     let stalled = start_stalled_switch(sites, &[flags, &["--timeout", "2m"]].concat());
-    until("writes are held", Duration::from_secs(60), || {
-        (closed(sites) == "11").then_some(())
-    });
+    until("writes are held", || (closed(sites) == "11").then_some(()));
     stalled
 }
 
@@ -124,7 +122,7 @@ fn closed(sites: &TestCluster) -> String {
 }
 
 fn await_switch(sites: &TestCluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    until(what, Duration::from_secs(120), || {
+    until(what, || {
         sites.peers.any().json(&["switch", "0-1", "--show"]).ok().filter(&is_wanted)
     })
 }
@@ -167,7 +165,7 @@ fn switch_succeeds_while_statements_contain_an_emoji() {
     let administrator = sites.runtime.block_on(source.start_statement_with_emoji());
     sites.assert_refused(&["switch", "0-1"], "read_only does not stop root");
     sites.on_site(0, &[&format!("KILL {administrator}")]);
-    until("the administrator's session ends", Duration::from_secs(20), || {
+    until("the administrator's session ends", || {
         let sessions = source.sessions(|process| process.id == administrator);
         sites.runtime.block_on(sessions).is_empty().then_some(())
     });
@@ -308,11 +306,9 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
                 .await
                 .unwrap()
         });
-        until(
-            "the failback job brings the trigger's row once",
-            Duration::from_secs(60),
-            || (sites.site_text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(()),
-        );
+        until("the failback job brings the trigger's row once", || {
+            (sites.site_text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(())
+        });
         let event = |site| {
             sites.site_text(
                 site,
@@ -465,7 +461,7 @@ fn switch_is_aborted_if_a_program_changes_after_its_check() {
             .any()
             .command(&["switch", "0-1", "--objects", "--exec-before", &hook]);
         let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        until("the hook runs", Duration::from_secs(60), || signal.exists().then_some(()));
+        until("the hook runs", || signal.exists().then_some(()));
         sites.on_site(site, &[change]);
         std::fs::remove_file(&signal).unwrap();
         let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
@@ -569,16 +565,14 @@ fn p1_peer_that_missed_the_switch_does_not_run_the_old_job() {
     let mut sites = TestCluster::builder("switch_missed").site_tables().one_peer().build();
     prepare_switch(&sites, false);
     let late = sites.peers.add("late", "dc1", &[]);
-    until("it knows the job", Duration::from_secs(60), || {
-        late.json(&["status", "0-1"]).ok()
-    });
+    until("it knows the job", || late.json(&["status", "0-1"]).ok());
     sites.peers.peer_mut("late").terminate();
     sites.cli(&["switch", "0-1"]);
     sites.on_site(1, &["INSERT INTO {}.bag VALUES (1, 'once')"]);
     sites.await_site_equal(&sites.servers[1]);
     sites.peers.kill_all();
     sites.peers.peer_mut("late").restart(None);
-    until("the target refuses it", Duration::from_secs(90), || {
+    until("the target refuses it", || {
         sites.peers.any().log().contains("by `peer switch`").then_some(())
     });
     assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.bag"), "1");
@@ -628,7 +622,7 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     ] {
         sites.on_site(site, &[obstacle]);
         let flags: &[&str] = if words == "unlogged" { &[] } else { &["--check"] };
-        until(words, Duration::from_secs(20), || {
+        until(words, || {
             sites
                 .peers
                 .any()
@@ -668,7 +662,7 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     sites.await_site_equal(&sites.servers[1]);
     assert!(sites.cli(&["status", "0-1"])["source_breach"].is_null());
     sites.on_site(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);
-    until("the alert", Duration::from_secs(60), || {
+    until("the alert", || {
         sites.cli(&["alerts"]).to_string().contains("old_source").then_some(())
     });
 }
@@ -687,7 +681,7 @@ fn group_replication_member_can_be_read_but_not_switched() {
     ];
     let mut cluster = TestCluster::builder("member").tables(&["t"]).private_source(&flags).build();
     cluster.on_source(&["SET GLOBAL group_replication_bootstrap_group = ON", "START GROUP_REPLICATION"]);
-    until("it is the primary", Duration::from_secs(60), || {
+    until("it is the primary", || {
         (cluster.source_text("SELECT CONCAT(@@read_only)") == "0").then_some(())
     });
     cluster.peers.add("one", "dc1", &[]);
@@ -695,14 +689,14 @@ fn group_replication_member_can_be_read_but_not_switched() {
     cluster.cli(&["submit", &file]);
     let epoch = cluster.await_state("streaming")["sink"]["epoch"].as_u64().expect("an epoch");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     cluster.job_command("restart");
     // `switch` reads the status, which is published periodically, so a row can arrive before the job is reported as streaming.
     cluster.await_status("the job streams under a new epoch", |status| {
         status["state"] == "streaming" && status["sink"]["epoch"].as_u64() > Some(epoch)
     });
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     let refusal = cluster.refusal(&["switch", "member", "--check"]);
     assert!(refusal.contains("a Group Replication election"), "{refusal}");
 }
@@ -791,7 +785,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     let rounds = std::env::var("SWITCH_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap());
     for job in ["0-1", "0-1-back"].repeat(rounds) {
         let mut is_disturbed = true;
-        until(job, Duration::from_secs(120), || {
+        until(job, || {
             sites.await_job_state(job, "streaming");
             let mut command = sites
                 .peers
@@ -816,7 +810,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
                 sites.peers.members[victim].restart(Some(&seed));
             }
             command.wait().unwrap();
-            let phase = until("the switch ends", Duration::from_secs(120), || {
+            let phase = until("the switch ends", || {
                 let phase = sites.peers.any().status(job).ok()?["switch"].clone();
                 (phase.is_null() || ["done", "aborted", "refused"].iter().any(|end| phase == *end)).then_some(phase)
             });

@@ -10,12 +10,9 @@ use support::wait::{has_applied, until};
 
 use crate::support;
 
-/// For what takes seconds on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(180);
-
 /// Waits until the job's status is as wanted; it never fails meanwhile.
 fn await_job(cluster: &TestCluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    until(what, LIMIT, || {
+    until(what, || {
         let status = cluster.peers.any().status(&cluster.job.name).ok()?;
         assert_ne!(status["state"], "failed", "{status:#}");
         wanted(&status).then_some(status)
@@ -63,14 +60,12 @@ fn await_all(cluster: &TestCluster) {
 /// Waits until the target has all that the source has: before that, tables cannot be compared, their names and columns change.
 fn await_equal(cluster: &TestCluster) {
     await_all(cluster);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 /// Waits until the target has begun a change of this cluster's tables and waits for a lock.
 fn await_waiting(cluster: &TestCluster) {
-    until("the target works on the change", LIMIT, || {
-        cluster.target_lock_waiters("{}").pop()
-    });
+    until("the target works on the change", || cluster.target_lock_waiters("{}").pop());
 }
 
 #[test]
@@ -78,7 +73,7 @@ fn await_waiting(cluster: &TestCluster) {
 fn p3_alter_interrupted_by_a_crash_runs_once() {
     let mut cluster = set_up("ddlwhile");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let lock = cluster.lock_on_target("t");
     cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN n INT DEFAULT 5",
@@ -223,7 +218,7 @@ fn p3_restarted_copy_keeps_other_shards_rows() {
     let status = cluster.status();
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
     cluster.peers.peer_mut(&name).kill();
-    let failed = until("the job stops before rows of others go", LIMIT, || {
+    let failed = until("the job stops before rows of others go", || {
         let status = cluster.peers.any().status(&cluster.job.name).ok()?;
         assert_ne!(status["state"], "streaming", "the copy had ended before the kill: {status:#}");
         (status["state"] == "failed").then_some(status)
@@ -274,7 +269,7 @@ fn p3_mapped_table_is_altered_once_after_a_crash() {
 fn p3_table_swap_runs_once_after_a_crash() {
     let mut cluster = set_up("ddlswap");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'of t')", "INSERT INTO {}.u VALUES (2, 'of u')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let lock = cluster.lock_on_target("t");
     cluster.on_source(&[
         "RENAME TABLE {}.t TO {}.tmp, {}.u TO {}.t, {}.tmp TO {}.u",

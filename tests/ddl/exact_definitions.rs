@@ -1,7 +1,5 @@
 //! Definitions that are read from a server keep every character.
 
-use std::time::Duration;
-
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_schema::sql::name::TableName;
@@ -12,8 +10,6 @@ use support::servers::servers;
 
 use crate::support;
 use crate::support::target::with_connector;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -29,13 +25,13 @@ fn p1_first_copy_keeps_every_character_of_a_definition() {
     ]);
     cluster.submit_tables(&["t"]);
     cluster.await_state("streaming");
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     // A minimal image omits the columns that have their defaults.
     let minimal = "SET SESSION binlog_row_image = MINIMAL; INSERT INTO {}.t (n) VALUES (2)";
     cluster.on_source(&[minimal]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     cluster.on_source(&["ALTER TABLE {}.t ADD f ENUM('🐬', '🐳') DEFAULT '🐳'", minimal]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]

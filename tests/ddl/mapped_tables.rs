@@ -1,16 +1,12 @@
 //! Schema changes of tables that are not on the target as on the source: other names, columns, rows, kinds.
 
-use std::time::{Duration, Instant};
-
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::{Server, servers};
 
 use crate::support;
-
-/// For what takes a second or two on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::support::wait::until;
 
 /// A job with these rules, streaming, after these statements on the source.
 fn streaming(word: &str, statements: &[&str], rules: &str) -> TestCluster {
@@ -36,20 +32,10 @@ fn lines(cluster: &TestCluster, server: &Server, sql: &str) -> Option<Vec<String
 
 /// Waits until both queries give the same rows.
 fn await_rows(cluster: &TestCluster, on_source: &str, on_target: &str) {
-    let start = Instant::now();
-    loop {
+    until(on_target, || {
         let source = lines(cluster, &cluster.source, on_source).unwrap_or_else(|| panic!("{on_source}"));
-        let target = lines(cluster, &servers().target, on_target);
-        if target.as_ref() == Some(&source) {
-            return;
-        }
-        assert!(
-            start.elapsed() < LIMIT,
-            "after {LIMIT:?}\nsource: {source:?}\ntarget: {target:?}\n{:#}",
-            cluster.status()
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        cluster.expect_equal(&lines(cluster, &servers().target, on_target), &Some(source))
+    });
 }
 
 /// `SHOW CREATE TABLE` without the name, each line for itself, indexes in any order.
@@ -73,18 +59,9 @@ fn definition(cluster: &TestCluster, server: &Server, table: &str) -> Vec<String
 /// Waits until the target's table has these lines.
 fn await_definition(cluster: &TestCluster, table: &str, mut expected: Vec<String>) {
     expected.sort();
-    let start = Instant::now();
-    loop {
-        let found = definition(cluster, &servers().target, table);
-        if found == expected {
-            return;
-        }
-        assert!(
-            start.elapsed() < LIMIT,
-            "after {LIMIT:?}\nfound: {found:#?}\nexpected: {expected:#?}"
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    until(&format!("the definition of {table}"), || {
+        cluster.expect_equal(&definition(cluster, &servers().target, table), &expected)
+    });
 }
 
 fn same_definition(cluster: &TestCluster, on_source: &str, on_target: &str) {

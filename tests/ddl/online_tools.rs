@@ -11,11 +11,9 @@ use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{self, Server, servers};
-use support::wait::{has_applied, until};
+use support::wait::{has_applied, until, until_async};
 use tokio_util::sync::CancellationToken;
 
-/// For what takes some seconds on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(120);
 /// Rows of the table before the tool begins.
 const ROWS: u32 = 900;
 
@@ -135,14 +133,11 @@ async fn cut_over(server: Server, schema: &str) {
         // The rename locks its tables in the order of their names. Until it waits for `t`, the INSERT would overtake it, and be lost.
         let mut prober = server.conn().await;
         run(&mut prober, schema, &["SET lock_wait_timeout = 1"]).await;
-        let start = std::time::Instant::now();
-        while prober
-            .query_drop(format!("SELECT 1 FROM {schema}._t_gho LIMIT 0"))
-            .await
-            .is_ok()
-        {
-            assert!(start.elapsed() < LIMIT, "the rename locks the ghost table");
-        }
+        let probe = format!("SELECT 1 FROM {schema}._t_gho LIMIT 0");
+        until_async("the rename locks the ghost table", async || {
+            prober.query_drop(&probe).await.err()
+        })
+        .await;
         prober.disconnect().await.unwrap();
         run(&mut locker, schema, &["unlock tables"]).await;
     };
@@ -158,11 +153,10 @@ async fn cut_over(server: Server, schema: &str) {
 
 /// Waits until so many sessions wait for a lock on a table of the schema.
 async fn await_waiting(server: Server, schema: &str, sessions: usize) {
-    let start = std::time::Instant::now();
-    while server.metadata_lock_waiters(schema).await.len() < sessions {
-        assert!(start.elapsed() < LIMIT, "{sessions} sessions wait");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until_async(&format!("{sessions} sessions wait"), async || {
+        (server.metadata_lock_waiters(schema).await.len() >= sessions).then_some(())
+    })
+    .await;
 }
 
 /// A run of pt-online-schema-change: the new table, three triggers, rows in pieces, the swap.
@@ -225,7 +219,7 @@ fn await_result(cluster: &TestCluster, line: &str) {
     cluster.await_status("the target has everything", |status| {
         status["caught_up"] == true && status["state"] == "streaming"
     });
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let found = cluster.text(
         &support::servers::servers().target,
         "SELECT GROUP_CONCAT(table_name) FROM information_schema.tables WHERE table_schema = '{}'",
@@ -307,7 +301,7 @@ fn p2_online_change_that_drops_rows_keeps_the_table_readable() {
     cluster.job.extra = "[source.snapshot]\nchunk_rows = 50\n".into();
     cluster.peers.add("one", "dc1", &[]);
     cluster.submit();
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let lowest = lowest_count(&cluster, "TRUE", || {
         cluster.on_source(&[
             "create /* gh-ost */ table {}._t_gho like {}.t",
@@ -316,7 +310,7 @@ fn p2_online_change_that_drops_rows_keeps_the_table_readable() {
             "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
             "drop /* gh-ost */ table {}._t_del",
         ]);
-        cluster.await_same_schema(LIMIT);
+        cluster.await_same_schema();
     });
     assert!(lowest > u64::from(ROWS / 2), "a reader saw {lowest} rows");
 }
@@ -345,7 +339,7 @@ fn p1_row_that_an_online_change_omits_is_removed_despite_a_pause() {
         "DROP TABLE {}._t_old",
     ]);
     cluster.await_rows(servers().target, "2b,3c,4d,5e");
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -457,7 +451,7 @@ fn p2_pt_online_schema_change_on_a_busy_parent_needs_no_recopy() {
         assert_eq!(lowest, u64::from(PARENT_ROWS));
         assert!(sent < table_bytes / 20, "{alter}: {sent} bytes crossed the link");
         cluster.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
-        cluster.await_same_schema(LIMIT);
+        cluster.await_same_schema();
     }
 }
 
@@ -487,7 +481,7 @@ fn p1_pt_online_schema_change_on_one_site_of_a_pair_loses_no_write() {
         .unwrap();
     let await_count = |rows: &str, count: &str| {
         let sql = format!("SELECT COUNT(*) FROM {rows}");
-        until(&sql, LIMIT, || (sites.site_text(0, &sql) == count).then_some(()));
+        until(&sql, || (sites.site_text(0, &sql) == count).then_some(()));
     };
     await_count("information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'", "3");
     await_count("{}._t_new", "100");

@@ -2,13 +2,10 @@
 //!
 //! The tests issue gh-ost's statements one by one, so that they can act between any two of them.
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, servers};
 use crate::support::wait::until;
 
-const LIMIT: Duration = Duration::from_secs(120);
 const ROWS: u32 = 20_000;
 /// A change that InnoDB can make only by copying the table.
 const COPYING_CHANGE: &str = "MODIFY id BIGINT, MODIFY n BIGINT";
@@ -66,7 +63,7 @@ fn logged(cluster: &TestCluster, text: &str) -> usize {
 }
 
 fn await_logged(cluster: &TestCluster, text: &str, count: usize) {
-    until(text, LIMIT, || (logged(cluster, text) >= count).then_some(()));
+    until(text, || (logged(cluster, text) >= count).then_some(()));
 }
 
 /// Returns the name of the rebuilt table; empty if there is none.
@@ -83,14 +80,14 @@ fn table_id(cluster: &TestCluster, name: &str) -> u64 {
 }
 
 fn await_no_rebuilt_table(cluster: &TestCluster) {
-    until("the rebuilt table is dropped", LIMIT, || {
+    until("the rebuilt table is dropped", || {
         rebuilt_table(cluster).is_empty().then_some(())
     });
 }
 
 /// Also asserts that no resynchronization has repaired the table, which would hide a row that the rebuild has lost.
 fn await_equal_without_repair(cluster: &TestCluster) {
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     await_no_rebuilt_table(cluster);
     let status = cluster.status();
     let tables = status["copy"]["tables_detail"].as_array().unwrap();
@@ -171,7 +168,7 @@ fn p1_rebuilt_table_keeps_no_row_that_a_statement_has_removed() {
         &format!("INSERT INTO {{}}.t (id) WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {ROWS}) SELECT -i FROM s"),
     ]);
     swap(&cluster);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     await_no_rebuilt_table(&cluster);
 }
 
@@ -186,7 +183,7 @@ fn p1_row_that_does_not_fit_the_rebuilt_table_does_not_stop_the_job() {
     await_no_rebuilt_table(&cluster);
     cluster.on_source(&["UPDATE {}.t SET n = 1 WHERE id = 7"]);
     swap(&cluster);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     assert_eq!(logged(&cluster, REPLACED), 0);
 }
 
@@ -201,7 +198,7 @@ fn p1_rows_that_the_tool_has_omitted_are_removed_after_the_swap() {
         "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
         "drop /* gh-ost */ table {}._t_del",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     await_no_rebuilt_table(&cluster);
 }
 
@@ -213,7 +210,7 @@ fn p20_rebuild_continues_after_a_kill_at_each_step() {
     // While the table is created.
     let lock = cluster.lock_on_target("t");
     begin(&cluster, "MODIFY n BIGINT");
-    until("the job waits for the lock, or has given up", LIMIT, || {
+    until("the job waits for the lock, or has given up", || {
         (!cluster.target_lock_waiters("{}").is_empty() || logged(&cluster, POSTPONED) > 0).then_some(())
     });
     cluster.peers.kill_all();
@@ -222,7 +219,7 @@ fn p20_rebuild_continues_after_a_kill_at_each_step() {
     // While it is filled.
     let lock = cluster.locked(&format!("BEGIN; SELECT id FROM {{}}.t WHERE id = {} FOR UPDATE", ROWS - 5));
     cluster.peers.restart_all();
-    until("rows are copied", LIMIT, || {
+    until("rows are copied", || {
         let name = Some(rebuilt_table(&cluster)).filter(|name| !name.is_empty())?;
         (cluster.target_number(&format!("SELECT COUNT(*) FROM {{}}.{name}")) > 0).then_some(())
     });
@@ -247,13 +244,13 @@ fn p20_rebuild_continues_after_a_kill_at_each_step() {
     // During the rename.
     let reader = cluster.read_on_target("t");
     swap(&cluster);
-    until("the rename waits", LIMIT, || cluster.target_lock_waiters("{}`.`t` TO").pop());
+    until("the rename waits", || cluster.target_lock_waiters("{}`.`t` TO").pop());
     cluster.peers.kill_all();
     drop(reader);
     write(&cluster, 4);
     cluster.peers.restart_all();
 
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     await_no_rebuilt_table(&cluster);
     assert_eq!(table_id(&cluster, "t"), rebuilt_id);
 }
@@ -271,7 +268,7 @@ fn p1_repair_made_while_the_job_is_paused_survives_the_swap() {
     cluster.job_command("resume");
     await_logged(&cluster, FILLED, 2);
     swap(&cluster);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]

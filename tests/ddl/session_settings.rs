@@ -4,13 +4,8 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use support::cluster::TestCluster;
 use support::servers::servers;
-
-/// For what takes seconds on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(120);
 
 /// A job that streams a table `t`, made and filled by these statements.
 fn streaming(word: &str, statements: &[&str]) -> TestCluster {
@@ -43,7 +38,7 @@ fn p1_ddl_uses_the_source_time_zone() {
         "ALTER TABLE {}.t ADD PARTITION (PARTITION c VALUES LESS THAN (UNIX_TIMESTAMP('2027-01-15')), \
          PARTITION d VALUES LESS THAN (UNIX_TIMESTAMP('2027-07-15')))",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 /// Such a server copies a table to alter it; DROP PARTITION then keeps the rows of the partition.
@@ -60,7 +55,7 @@ fn p1_drop_partition_removes_rows_despite_old_alter_table() {
     cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
     cluster.start_job();
     cluster.on_source(&["ALTER TABLE {}.t DROP PARTITION a", "INSERT INTO {}.t VALUES (12)"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     cluster.on_target(&["SET GLOBAL old_alter_table = OFF"]);
 }
 
@@ -77,7 +72,7 @@ fn p1_timestamp_defaults_follow_the_source_session() {
         "SET explicit_defaults_for_timestamp = ON; ALTER TABLE {}.t ADD plain TIMESTAMP",
         "UPDATE {}.t SET id = 3 WHERE id = 1",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let sql =
         "SELECT GROUP_CONCAT(is_nullable ORDER BY ordinal_position) FROM information_schema.columns WHERE table_schema = '{}'";
     assert_eq!(cluster.text(&servers().target, sql), "NO,NO,YES");
@@ -96,7 +91,7 @@ fn p1_new_auto_increment_column_gets_the_source_values() {
     // The same rows in another order on the disk: nothing that a comparison could tell.
     cluster.on_target(&["DELETE FROM {}.t WHERE v = 'a'", "INSERT INTO {}.t VALUES (0, 'a')"]);
     cluster.on_source(&["ALTER TABLE {}.t MODIFY id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     assert_eq!(cluster.target_number("SELECT id FROM {}.t WHERE v = 'a'"), 1);
 }
 
@@ -130,7 +125,7 @@ fn p1_six_digit_version_comment_is_parsed_as_on_the_source() {
         "ALTER TABLE {}.t ADD b INT DEFAULT (/*!500007 - */ 3)",
         "INSERT INTO {}.t (id) VALUES (2)",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -146,7 +141,7 @@ fn p1_identifier_reserved_only_on_the_target_is_accepted() {
             &format!("CREATE INDEX by_{word} ON {{}}.t ({word})"),
         ]);
     }
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -170,7 +165,7 @@ fn p1_definitions_that_need_a_lenient_sql_mode_are_replicated() {
         &format!("{lenient} ALTER TABLE {{}}.u ADD CONSTRAINT second FOREIGN KEY (b) REFERENCES {{}}.t (a)"),
         &format!("{lenient} ALTER TABLE {{}}.t ADD more VARCHAR(770) CHARACTER SET latin1 DEFAULT 'x'"),
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -190,7 +185,7 @@ fn p1_table_names_match_on_a_case_insensitive_source() {
         &format!("ALTER TABLE {{}}.{child} ADD b INT, ADD FOREIGN KEY (a) REFERENCES {{}}.{parent} (id)"),
         &format!("CREATE INDEX by_b ON {{}}.{child} (b)"),
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -200,7 +195,7 @@ fn p11_time_zone_dependent_check_is_enforced_until_it_rejects_a_row() {
     cluster.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
     cluster.submit();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', '2020-06-01')"]);
-    cluster.await_same_schema(Duration::from_secs(60));
+    cluster.await_same_schema();
     cluster.on_source(&[
         "SET time_zone = '+08:00'",
         "INSERT INTO {}.t VALUES (2, 'b', '2020-01-01 01:00')",

@@ -1,7 +1,5 @@
 //! Schema changes that roll over the shards of one merged table.
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 use crate::support::wait::until;
@@ -36,7 +34,7 @@ fn await_union(cluster: &TestCluster, columns: &str, shards: &[&str]) {
     };
     let union: Vec<String> = shards.iter().map(|shard| format!("SELECT * FROM {{}}.{shard}")).collect();
     let expected = cluster.text(&cluster.source, &rows(&format!("({})", union.join(" UNION ALL "))));
-    until("the merged table follows its shards", Duration::from_secs(60), || {
+    until("the merged table follows its shards", || {
         // A job that waits for the other job's schema change makes no progress, and reports that as `stalled`.
         let status = cluster.status();
         let is_running = ["streaming", "stalled", "copying"]
@@ -93,14 +91,14 @@ fn wait_for_the_schema_change_of_another_job_is_bounded_and_reported() {
     let cluster = merged("shardwait", &SHARDS);
     let reader = cluster.read_on_target("t");
     cluster.on_source(&["ALTER TABLE {}.s1 ADD c INT"]);
-    let holder = until("the first job waits for the reader", Duration::from_secs(60), || {
+    let holder = until("the first job waits for the reader", || {
         cluster.target_lock_waiters("{}").pop()
     });
     cluster.on_source(&["ALTER TABLE {}.s2 ADD c INT", "INSERT INTO {}.s2 VALUES (4, 'c', 1)"]);
     let message = cluster.expand(&format!(
         "waiting for another job to finish altering {{}}.t in session {holder}"
     ));
-    until("the second job says what it waits for", Duration::from_secs(50), || {
+    until("the second job says what it waits for", || {
         cluster.peers.any().log().contains(&message).then_some(())
     });
     drop(reader);
@@ -140,7 +138,7 @@ fn same_named_jobs_do_not_kill_each_others_ddl() {
     let change = ["ALTER TABLE {}.t ADD c INT", "INSERT INTO {}.t (id, v) VALUES (1, 'a')"];
     let reader = blocked.read_on_target("t");
     blocked.on_source(&change);
-    until("the schema change waits for the reader", Duration::from_secs(60), || {
+    until("the schema change waits for the reader", || {
         blocked.target_lock_waiters("{}").pop()
     });
     free.on_source(&change);

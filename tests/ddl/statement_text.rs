@@ -2,14 +2,11 @@
 
 use crate::support;
 
-use std::time::{Duration, Instant};
-
 use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::servers::servers;
 
-/// For what takes seconds on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(120);
+use crate::support::wait::until;
 
 /// Runs statements as bytes of a client's character set; `{}` is the schema.
 fn run_as(cluster: &TestCluster, charset: &str, statements: &[&[u8]]) {
@@ -41,7 +38,7 @@ fn p1_version_comments_run_as_on_the_source() {
         "ALTER TABLE {}.t COMMENT '/*!90000 no comment */'",
         "INSERT INTO {}.t (id, v) VALUES (3, 'three')",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let shown =
         "SELECT GROUP_CONCAT(column_name ORDER BY ordinal_position) FROM information_schema.columns WHERE table_schema = '{}'";
     assert_eq!(cluster.text(&servers().target, shown), "id,v,c,d,e,f");
@@ -89,7 +86,7 @@ fn p1_identifiers_are_decoded_in_the_client_character_set() {
         "gb18030",
         &[b"RENAME TABLE \xbf\xcd\xbb\xa7 TO \xc3\xfb, plain TO \xbf\xcd\xbb\xa7, \xc3\xfb TO plain"],
     );
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     assert_eq!(
         cluster.await_status("caught up", |status| status["caught_up"] == true)["state"],
         "streaming"
@@ -117,15 +114,10 @@ fn p1_mapped_ddl_respects_the_client_character_set() {
             b"INSERT INTO \xbf\xcd\xbb\xa7 VALUES (2, '\xc3\xfb', 5)",
         ],
     );
-    let start = Instant::now();
-    let found = loop {
+    until("the table is altered and has the row", || {
         let sql = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = '{}' AND table_name = 'customers' AND column_name = 'x'";
         let rows = "SELECT CONCAT(COUNT(*), '|', MAX(name)) FROM {}.customers";
         let found = (cluster.target_number(sql), cluster.text(&servers().target, rows));
-        if found == (0, "2|名".to_owned()) || start.elapsed() > LIMIT {
-            break found;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    };
-    assert_eq!(found, (0, "2|名".to_owned()), "{:#}", cluster.status());
+        cluster.expect_equal(&found, &(0, "2|名".to_owned()))
+    });
 }

@@ -4,14 +4,9 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::servers::{Server, servers};
-
-/// For what takes a second or two on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// `SHOW CREATE TABLE` without the counter of rows; None: no such table.
 async fn definition(server: &Server, table: &str) -> Option<String> {
@@ -29,26 +24,19 @@ async fn definition(server: &Server, table: &str) -> Option<String> {
 
 /// Waits until the tables have the same definitions and rows on both sides (or are on neither).
 fn await_same(cluster: &TestCluster, tables: &[&str]) {
-    let start = std::time::Instant::now();
     for table in tables {
         let name = cluster.expand(&format!("{{}}.{table}"));
-        loop {
-            let (on_source, on_target) = cluster.runtime.block_on(async {
-                let target = &servers().target;
-                (definition(&cluster.source, &name).await, definition(target, &name).await)
-            });
-            let is_same =
-                on_source == on_target && (on_source.is_none() || cluster.runtime.block_on(cluster.difference(table)).is_none());
-            if is_same {
-                break;
+        cluster.await_no_difference(async || {
+            let on_source = definition(&cluster.source, &name).await;
+            let on_target = definition(&servers().target, &name).await;
+            if on_source != on_target {
+                return Some(format!("{table}\nsource: {on_source:?}\ntarget: {on_target:?}"));
             }
-            assert!(
-                start.elapsed() < LIMIT,
-                "{table} after {LIMIT:?}\nsource: {on_source:?}\ntarget: {on_target:?}\n{:#}",
-                cluster.status()
-            );
-            std::thread::sleep(Duration::from_millis(200));
-        }
+            match on_source {
+                Some(_) => cluster.difference(table).await,
+                None => None,
+            }
+        });
     }
 }
 

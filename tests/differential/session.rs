@@ -40,10 +40,7 @@ pub fn start_with(role: Role, series: Option<&str>, name: &str, more: &[&str]) -
         // A server reads its current binary log from the beginning whenever a stream starts.
         "--max-binlog-size=256K",
         "--max-connections=1000",
-        "--innodb-sync-spin-loops=0",
-        "--loose-innodb-log-writer-threads=OFF",
         "--innodb-flush-log-at-trx-commit=0",
-        "--skip-innodb-doublewrite",
         "--innodb-stats-persistent=OFF",
         // DROP and TRUNCATE scan the buffer pool, and every index build allocates these buffers.
         "--innodb-buffer-pool-size=64M",

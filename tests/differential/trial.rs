@@ -3,7 +3,6 @@
 use std::fmt::{self, Display, Formatter};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use peer_replication::stream::TransactionSet;
 use serde_json::Value;
@@ -17,11 +16,10 @@ use crate::differential::setting;
 use crate::support::broker::Broker;
 use crate::support::peers::PeerGroup;
 use crate::support::servers::Server;
+use crate::support::wait::{Pending, try_until};
 use crate::support::{accounts, guard, hostile_settings};
 
 static BROKER: LazyLock<Broker> = LazyLock::new(Broker::shared);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -338,18 +336,11 @@ impl Trial<'_> {
     }
 
     fn await_status(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<(), Verdict> {
-        let deadline = Instant::now() + Duration::from_secs(setting("TIMEOUT", 120));
-        loop {
-            let status = self.status()?;
-            if is_wanted(&status) {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                let fields = ["state", "headline", "errors", "copy"].map(|field| format!("{field} = {}", status[field]));
-                return Err(Verdict::Hang(fields.join("\n  ")));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let waited = try_until("the job's status", || match self.status() {
+            Ok(status) if !is_wanted(&status) => Err(Pending::job(&status)),
+            outcome => Ok(outcome.map(drop)),
+        });
+        waited.map_err(Verdict::Hang)?
     }
 
     /// Waits for the same condition as `peer wait`.

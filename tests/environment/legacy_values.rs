@@ -1,7 +1,5 @@
 //! Values that a source holds although strict SQL refuses them on the target. They arrive exactly, or the job stops.
 
-use std::time::Duration;
-
 use itertools::Itertools;
 
 use crate::support::cluster::TestCluster;
@@ -23,7 +21,7 @@ fn await_same_bytes(cluster: &TestCluster) {
         let row = "CONCAT_WS(' ', id, e + 0, UNIX_TIMESTAMP(at), HEX(plain), HEX(wide))";
         let sql = format!("SELECT GROUP_CONCAT({row} ORDER BY id) FROM {{}}.{table}");
         let expected = cluster.text(&cluster.source, &sql);
-        until(&format!("{table} has {expected}"), Duration::from_secs(60), || {
+        until(&format!("{table} has {expected}"), || {
             let status = cluster.status();
             assert!(status["failure"].is_null(), "{:#}", status["failure"]);
             (status["caught_up"] == true && cluster.text(&servers().target, &sql) == expected).then_some(())

@@ -10,6 +10,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
+use crate::support::control_clock::ControlClock;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
 
@@ -98,10 +99,10 @@ fn assert_resumes_after(side: &Side, outages: &[Outage]) {
                 });
                 std::thread::sleep(end.saturating_duration_since(Instant::now()));
             });
-            let back_at = Instant::now();
+            let back_at = ControlClock::start();
             rows += 1;
             cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({rows}, '')")]);
-            until(&format!("a row arrives after {outage:?}"), Duration::from_secs(60), || {
+            until(&format!("a row arrives after {outage:?}"), || {
                 (cluster.target_number("SELECT COUNT(*) FROM {}.t") == rows).then_some(())
             });
             assert!(

@@ -4,14 +4,10 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::servers::{Server, servers};
 use support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(20);
 
 /// The rows of a query, one text each.
 fn rows(cluster: &TestCluster, server: &Server, sql: &str) -> Result<Vec<String>, String> {
@@ -30,18 +26,8 @@ fn on_target(cluster: &TestCluster, sql: &str) -> Result<Vec<String>, String> {
 
 /// Waits until the target answers so.
 fn await_target(cluster: &TestCluster, sql: &str, expected: &[&str]) {
-    let mut last = Ok(Vec::new());
-    let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        until(sql, LIMIT, || {
-            last = on_target(cluster, sql);
-            (last.as_deref() == Ok(&expected.iter().map(|row| (*row).to_owned()).collect::<Vec<_>>()[..])).then_some(())
-        });
-    }));
-    assert!(
-        waited.is_ok(),
-        "{sql}: expected {expected:?}, found {last:?}\n{:#}",
-        cluster.status()
-    );
+    let expected = Ok(expected.iter().map(|row| (*row).to_owned()).collect());
+    until(sql, || cluster.expect_equal(&on_target(cluster, sql), &expected));
 }
 
 /// A cluster with these statements run on the source and a job of this text behind its endpoints.

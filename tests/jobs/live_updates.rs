@@ -4,7 +4,7 @@
 use crate::support;
 use crate::support::listener::{send_request, send_to_shell};
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use support::accounts;
@@ -14,7 +14,6 @@ use support::traffic::Traffic;
 use support::wait::until;
 
 const JOB: &str = "live";
-const SOON: Duration = Duration::from_secs(30);
 
 /// A streaming job on four peers in two sites.
 fn streaming() -> TestCluster {
@@ -63,23 +62,23 @@ fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
 
     // The rate: 100 times more waits at the source than it lets pass in a second.
     cluster.cli(&["set", JOB, "link.rate=50 KB/s"]);
-    until("the sink has the new text", SOON, || {
+    until("the sink has the new text", || {
         (count_log_lines(&cluster, "picked up a new version") >= 1).then_some(())
     });
+    let (start, first) = (Instant::now(), total(&cluster.status(), "bytes_wire"));
     insert(&cluster, 2500, 1000);
-    let (first, at) = (total(&cluster.status(), "bytes_wire"), Instant::now());
-    std::thread::sleep(Duration::from_secs(3));
-    let passed = total(&cluster.status(), "bytes_wire") - first;
-    let per_second = passed as f64 / at.elapsed().as_secs_f64();
+    // Three seconds' worth of bytes. A busy machine can only lengthen the time that they take.
+    let status = cluster.await_progress("150 KB have passed", |status| total(status, "bytes_wire") >= first + 150_000);
+    let per_second = (total(&status, "bytes_wire") - first) as f64 / start.elapsed().as_secs_f64();
     eprintln!("{per_second:.0} bytes/s at a rate of 50000");
     assert!(per_second < 150_000.0, "{per_second} bytes a second at a rate of 50 KB/s");
-    assert_ne!(cluster.status()["caught_up"], true);
+    assert_ne!(status["caught_up"], true);
     cluster.cli(&["set", JOB, "link.rate=0"]);
     cluster.await_caught_up(&["t"]);
 
     // The limits: no group holds two transactions any more.
     cluster.cli(&["set", JOB, "apply.group_transactions=1"]);
-    until("the sink has the new text", SOON, || {
+    until("the sink has the new text", || {
         (count_log_lines(&cluster, "picked up a new version") >= 3).then_some(())
     });
     let old = cluster.status();
@@ -100,7 +99,7 @@ fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
         "{plan:#}"
     );
     cluster.cli(&["submit", "--update", &cluster.file()]);
-    until("the sink has the new text", SOON, || {
+    until("the sink has the new text", || {
         (count_log_lines(&cluster, "picked up a new version") >= 4).then_some(())
     });
     insert(&cluster, 5, 10);
@@ -123,7 +122,7 @@ fn constraint_update_moves_only_the_affected_task() {
         let owner = cluster.await_task_peer(task);
         cluster.job.extra.push_str(&without(task, &owner));
         cluster.cli(&["submit", "--update", &cluster.file()]);
-        until(&format!("the {task} leaves {owner}"), SOON, || {
+        until(&format!("the {task} leaves {owner}"), || {
             let status = cluster.status();
             let has_moved = status[task]["peer"].as_str().is_some_and(|peer| peer != owner);
             (has_moved && status["state"] == "streaming").then_some(())

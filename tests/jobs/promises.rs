@@ -9,8 +9,7 @@ use support::relay::Relay;
 use support::wait::until;
 
 use crate::support;
-
-const EQUAL_LIMIT: Duration = Duration::from_secs(15);
+use crate::support::control_clock::ControlClock;
 
 /// The newest error, or the reason it failed for.
 fn failure(cluster: &TestCluster) -> String {
@@ -55,7 +54,7 @@ fn p5_unplaceable_job_explains_why_and_starts_when_a_peer_joins() {
     cluster.peers.add("bj-1", "beijing", &[]);
     let status = cluster.await_state("streaming");
     assert_eq!(status["sink"]["peer"], "bj-1");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -122,7 +121,7 @@ fn p6_acknowledged_stop_survives_a_restart_of_all_peers() {
     assert_eq!(cluster.status()["state"], "stopped");
     cluster.job_command("resume");
     cluster.await_state("streaming");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -137,7 +136,7 @@ fn p3_job_resumes_after_all_peers_restart() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'nobody there')", "DELETE FROM {}.t WHERE id = 1"]);
     cluster.peers.restart_all();
     let after = cluster.await_state("streaming");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
     assert!(
         after["sink"]["epoch"].as_u64() > before["sink"]["epoch"].as_u64(),
         "the fence was not acquired again: {after:#}"
@@ -161,14 +160,14 @@ fn p6_paused_job_applies_nothing_until_resumed() {
     );
     cluster.job_command("resume");
     cluster.await_state("streaming");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
     let epoch = cluster.status()["sink"]["epoch"].as_u64();
     cluster.job_command("restart");
     cluster.await_status("it streams under a new epoch", |status| {
         status["state"] == "streaming" && status["sink"]["epoch"].as_u64() > epoch
     });
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'after the restart')"]);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -176,13 +175,13 @@ fn p6_paused_job_applies_nothing_until_resumed() {
 fn p10_resubmit_after_purge_requires_empty_target_tables() {
     let cluster = TestCluster::streaming("purge", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
     let first = cluster.status()["incarnation"].as_u64();
     let peer = cluster.peers.any();
     peer.json(&["purge", "purge", "--yes"]).unwrap();
     assert_eq!(peer.json(&["jobs"]).unwrap()["jobs"], serde_json::json!([]));
     let meta = cluster.schema.meta.clone();
-    until("the target forgot the progress", Duration::from_secs(10), || {
+    until("the target forgot the progress", || {
         let rows = cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.progress WHERE job <> ''"));
         (rows == 0).then_some(())
     });
@@ -194,7 +193,7 @@ fn p10_resubmit_after_purge_requires_empty_target_tables() {
     let again = cluster.await_state("streaming");
     assert!(again["incarnation"].as_u64() > first, "{again:#}");
     assert_eq!(again["copy"]["rows"], 2, "{again:#}");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -208,7 +207,7 @@ fn p6_rate_update_creates_a_version_and_keeps_streaming() {
         status["version"] == 2 && status["state"] == "streaming"
     });
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'under version 2')"]);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 // --- P8: rate
@@ -217,7 +216,7 @@ fn p6_rate_update_creates_a_version_and_keeps_streaming() {
 #[ignore = "needs MySQL"]
 fn p8_link_respects_its_rate_limit() {
     const RATE: f64 = 300_000.0;
-    const WINDOW: Duration = Duration::from_secs(5);
+
     let mut cluster = TestCluster::builder("rate").tables(&["t"]).build();
     cluster.job.source_site = Some("shanghai");
     cluster.job.sink_site = Some("beijing");
@@ -230,24 +229,37 @@ fn p8_link_respects_its_rate_limit() {
     cluster.peers.add("bj-1", "beijing", &[]);
     cluster.peers.await_members(2);
     cluster.start_job();
+    let idle = (Instant::now(), relay.bytes_out());
     // 3 MB in base64 that no compression makes smaller.
     cluster.on_source(&[
         "INSERT INTO {}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2200) \
         SELECT /*+ SET_VAR(cte_max_recursion_depth = 10000) */ i, TO_BASE64(RANDOM_BYTES(1024)) FROM n",
     ]);
-    let idle = relay.bytes_out();
-    until("the rows are on their way", Duration::from_secs(5), || {
-        (relay.bytes_out() > idle + 50_000).then_some(())
+    // The measurement runs from the last sample before the rows until they have all arrived. A busy machine can only lengthen it.
+    let (mut start, mut before) = idle;
+    until("the rows are on their way", || {
+        let (now, bytes) = (Instant::now(), relay.bytes_out());
+        if bytes > idle.1 + 50_000 {
+            return Some(());
+        }
+        (start, before) = (now, bytes);
+        None
     });
-    let (before, start) = (relay.bytes_out(), Instant::now());
-    std::thread::sleep(WINDOW);
-    let rate = (relay.bytes_out() - before) as f64 / start.elapsed().as_secs_f64();
+    until("the rows are on the target", || {
+        match cluster.target_number("SELECT COUNT(*) FROM {}.t") {
+            2200 => Ok(()),
+            _ => Err(cluster.pending(format!("the relay has carried {} bytes", relay.bytes_out()))),
+        }
+    });
+    let carried = relay.bytes_out() - before;
+    let rate = carried as f64 / start.elapsed().as_secs_f64();
+    println!("{carried} bytes at {rate:.0} bytes per second");
+    assert!(carried > 2_000_000, "the relay has carried only {carried} bytes of the rows");
     assert!(
         rate <= RATE * 1.15,
         "{rate:.0} bytes per second, expected at most 1.15 times {RATE}"
     );
-    assert!(rate > 0.0, "the relay does not carry the rows");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 // --- P9: lag
@@ -275,17 +287,18 @@ fn p9_lag_grows_while_either_side_is_stuck_and_returns_to_zero() {
     });
     drop(stuck);
     cluster.await_status("lag is zero again", is_level);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 
     cluster.peers.peer("sh-1").signal("STOP");
-    std::thread::sleep(Duration::from_secs(5));
-    let status = cluster.status();
+    let frozen_for = ControlClock::start();
+    until("the status shows that the source is stuck", || {
+        let is_due = frozen_for.elapsed() >= Duration::from_secs(5);
+        let status = cluster.status();
+        let is_shown = (status["lag_ms"].is_null() || status["lag_ms"].as_u64() >= Some(3000)) && status["caught_up"] == false;
+        assert!(is_shown || !is_due, "lag with a frozen source: {status:#}");
+        is_due.then_some(())
+    });
     cluster.peers.peer("sh-1").signal("CONT");
-    assert!(
-        status["lag_ms"].is_null() || status["lag_ms"].as_u64() >= Some(3000),
-        "lag with a frozen source: {status:#}"
-    );
-    assert_eq!(status["caught_up"], false, "{status:#}");
     cluster.await_status("lag is zero after the source came back", is_level);
 }
 
@@ -308,7 +321,7 @@ fn p1_duplicate_key_pauses_the_job_until_repaired() {
     cluster.on_target(&["DELETE FROM {}.t WHERE id = 7"]);
     cluster.job_command("resume");
     cluster.await_state("streaming");
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -321,7 +334,7 @@ fn p1_incompressible_transaction_that_fills_the_window_arrives() {
         "ALTER TABLE {}.t MODIFY v MEDIUMTEXT",
         &format!("INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT i, {value} FROM n"),
     ]);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -334,7 +347,7 @@ fn p1_unrelated_ddl_is_skipped_and_failing_ddl_is_reported() {
         "ALTER TABLE {}.other ADD COLUMN more INT",
         "INSERT INTO {}.t VALUES (1, 'behind the ddl')",
     ]);
-    cluster.await_equal(EQUAL_LIMIT);
+    cluster.await_equal();
     assert_eq!(cluster.status()["state"], "streaming");
     cluster.on_source(&["ALTER TABLE {}.t DISCARD TABLESPACE"]);
     let uuid: String = cluster.source_text("SELECT @@server_uuid");

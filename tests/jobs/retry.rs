@@ -3,34 +3,26 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::accounts;
 use support::cluster::TestCluster;
 use support::peers::TestPeer;
 use support::servers::{Server, servers};
-use support::wait::until;
-
-/// Guess: many times what a step takes on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+use support::wait::{Pending, until};
 
 fn status(peer: &TestPeer, job: &str) -> Value {
     peer.status(job).unwrap_or_else(|e| panic!("status: {e}"))
 }
 
 fn await_status(peer: &TestPeer, job: &str, what: &str, mut wanted: impl FnMut(&Value) -> bool) -> Value {
-    let mut last = Value::Null;
-    let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        until(what, LIMIT, || {
-            last = status(peer, job);
-            wanted(&last).then(|| last.clone())
-        })
-    }));
-    found.unwrap_or_else(|panic| {
-        eprintln!("last status: {last:#}");
-        std::panic::resume_unwind(panic)
+    until(what, || {
+        let status = status(peer, job);
+        if wanted(&status) {
+            Ok(status)
+        } else {
+            Err(Pending::job(&status))
+        }
     })
 }
 
@@ -104,7 +96,7 @@ fn transient_error_is_retried_and_shown_on_every_peer() {
     await_status(other, &cluster.job.name, "one more attempt", |status| {
         status["retries"][0]["attempts"].as_u64() > before
     });
-    let screen = until("the screen tells it too", LIMIT, || {
+    let screen = until("the screen tells it too", || {
         let output = other.cli(&["status", &cluster.job.name]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.contains("retry     on bj-1 ").then_some(text)
@@ -341,23 +333,23 @@ fn refused_writer_limits_the_writers_only_for_a_while() {
             .contains("the target limits the job's connections")
     });
     drop(lock);
-    let screen = until("the screen shows the limit", LIMIT, || {
+    let screen = until("the screen shows the limit", || {
         let text = String::from_utf8(cluster.peers.any().cli(&["status", "writers"]).stdout).unwrap();
         text.contains("writers   limited to 1 ").then_some(text)
     });
     println!("{screen}");
 
     allow(&cluster, 100);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.await_status("the limit has expired", |status| status["writer_limit"].is_null());
     let lock = cluster.lock_on_target("t");
     let sessions = format!("SELECT COUNT(*) FROM {}.session", cluster.schema.meta);
-    until("the job uses more connections than before", LIMIT, || {
+    until("the job uses more connections than before", || {
         insert();
         (cluster.target_number(&sessions) > 4).then_some(())
     });
     drop(lock);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     assert_eq!(cluster.status()["sink"]["epoch"], limited["sink"]["epoch"]);
 }
 

@@ -4,14 +4,10 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::servers::{self, Server, servers};
 use support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(20);
 
 fn run(cluster: &TestCluster, server: &Server, statements: &[&str]) {
     let statements: Vec<String> = statements.iter().map(|sql| cluster.expand(sql)).collect();
@@ -213,7 +209,7 @@ fn copy_only_job_finishes_and_stays_done() {
     cluster.await_rows(servers().target, "1a,2b");
     // Asked again, it finds that nothing is left to do.
     cluster.cli(&["restart", "only"]);
-    until("it ran again and is done", LIMIT, || {
+    until("it ran again and is done", || {
         let status = cluster.peers.any().json(&["history", "only"]).ok()?;
         (status.to_string().matches("done").count() >= 2).then_some(())
     });
@@ -260,7 +256,7 @@ fn assert_start_before_schema_change_is_refused(name: &str) {
     ]);
     cluster.cli(&["submit", &starting_at(&start)]);
     cluster.await_rows(target, "1v,2v,3v");
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]

@@ -342,7 +342,7 @@ fn adding_a_shard_keeps_the_other_shards_rows() {
     cluster.on_target(&["UPDATE {}.every SET v = 'x'"]);
     for (table, expected) in [("{}.a", "1a,11x"), ("{}.b", "1a,11b")] {
         cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand(table), "--yes"]);
-        until("the shard is resynchronized", Duration::from_secs(30), || {
+        until("the shard is resynchronized", || {
             (cluster.text(&servers().target, rows) == expected).then_some(())
         });
     }

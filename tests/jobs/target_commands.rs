@@ -1,8 +1,6 @@
 //! What people ask of a job's target, with real peers: shut it while the owner is frozen, adopt what another cluster left,
 //! forget it.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use support::builder::ClusterBuilder;
 use support::cluster::TestCluster;
@@ -15,7 +13,6 @@ use support::wait::{has_applied, until};
 use crate::support;
 
 const JOB: &str = "orders";
-const SOON: Duration = Duration::from_secs(30);
 /// Rows are compared that show one that came twice.
 const TABLES: [&str; 2] = ["t", "keyless"];
 
@@ -36,14 +33,14 @@ fn status(peer: &TestPeer) -> Value {
 }
 
 fn await_state(peer: &TestPeer, state: &str) -> Value {
-    until(&format!("{} says {state}", peer.name), SOON, || {
+    until(&format!("{} says {state}", peer.name), || {
         Some(status(peer)).filter(|status| status["state"] == state)
     })
 }
 
 fn await_equal(peer: &TestPeer, cluster: &TestCluster) {
     let executed = cluster.runtime.block_on(servers().source.executed());
-    until("the target has everything", SOON, || {
+    until("the target has everything", || {
         has_applied(&status(peer), &executed).then_some(())
     });
     cluster.runtime.block_on(assert_equal(
@@ -105,11 +102,11 @@ fn p4_fenced_owner_writes_nothing_after_it_unfreezes() {
             .block_on(cluster.source.number(&cluster.expand("SELECT MAX(id) FROM {}.t")))
     };
     let written = newest_on_source();
-    until("rows written after the fence pile up for the frozen owner", SOON, || {
+    until("rows written after the fence pile up for the frozen owner", || {
         (newest_on_source() >= written + 20).then_some(())
     });
     frozen.signal("CONT");
-    until("the woken owner has ended its task", SOON, || {
+    until("the woken owner has ended its task", || {
         let log = frozen.log();
         let woken = log.rsplit("sink task started").next()?;
         ["sink task lost the fence", "sink task ended"]
@@ -205,7 +202,7 @@ fn p4_old_cluster_cannot_delete_the_progress_of_its_successor() {
         "{fix}"
     );
     old.json(&["purge", JOB, "--yes"]).unwrap();
-    until("the old owner has looked at the target", SOON, || {
+    until("the old owner has looked at the target", || {
         old.log()
             .contains("the progress on the target belongs to another job")
             .then_some(())

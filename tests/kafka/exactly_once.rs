@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::LIMIT;
 use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
@@ -73,7 +72,7 @@ fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
     let settings = ProducerSettings {
         transactional_id: cluster.expand(id),
         compression: "none",
-        transaction_timeout: LIMIT * 10,
+        transaction_timeout: Duration::from_secs(300),
         record_bytes_max: 1000,
     };
     let mut other = cluster
@@ -84,7 +83,7 @@ fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
         .runtime
         .block_on(other.send(&topic.as_str().into(), 0, None, Some("1".into()), Vec::new()))
         .unwrap();
-    until("the broker has that record", LIMIT, || {
+    until("the broker has that record", || {
         first_segment(cluster).metadata().ok().filter(|file| file.len() > 0)
     });
     other
@@ -140,9 +139,7 @@ fn delivery_is_exactly_once_despite_killed_and_frozen_peers() {
         }
         let frozen = cluster.peers.peer(&owner(cluster));
         frozen.signal("STOP");
-        until("the other peer takes over", LIMIT, || {
-            (owner(cluster) != frozen.name).then_some(())
-        });
+        until("the other peer takes over", || (owner(cluster) != frozen.name).then_some(()));
         cluster.await_applied();
         let epoch = meta(cluster, "fence")["epoch"].clone();
         frozen.signal("CONT");
@@ -169,7 +166,6 @@ fn delivery_is_exactly_once_despite_broker_restarts_and_timeouts() {
         let has_given_up = || cluster.peers.any().log().contains("target failed").then_some(());
         until(
             "the peer has given up on a request that the broker will still carry out",
-            LIMIT,
             has_given_up,
         );
         cluster.broker().signal("CONT");
@@ -198,7 +194,7 @@ fn job_survives_the_loss_of_one_of_three_brokers() {
             broker.script("stop", &[]);
             cluster.await_applied();
             broker.script("start", &[]);
-            until("all replicas are in sync again", LIMIT, || {
+            until("all replicas are in sync again", || {
                 let lagging = broker.script("tool", &["topics", "--describe", "--under-replicated-partitions"]);
                 lagging.trim().is_empty().then_some(())
             });
@@ -214,7 +210,7 @@ fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (TestClust
     let cluster = TestCluster::builder(word).kafka(broker.clone()).build();
     cluster.start_kafka_job("topics.partitions = 1");
     cluster.job_command("pause");
-    until("the job has given its producer up", LIMIT, || {
+    until("the job has given its producer up", || {
         meta(&cluster, "fence")["owner_id"].is_null().then_some(())
     });
     let mut producer = open_transaction(&cluster, meta(&cluster, "takeover")[0].as_str().unwrap());
@@ -279,7 +275,7 @@ fn copy_resumes_after_a_kill_while_rows_change() {
             ])
             .unwrap();
         cluster.await_state("copying");
-        until("a part is copied", LIMIT, || {
+        until("a part is copied", || {
             meta(cluster, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
         });
         crash(cluster, "one");
@@ -296,7 +292,7 @@ fn transaction_longer_than_the_timeout_resumes_midway() {
         "transaction_timeout = \"3 s\"\ndebezium.transactions = true\n{SLOW_LINK}"
     ));
     cluster.insert_rows(1, 20_000);
-    until("a part is committed", LIMIT, || {
+    until("a part is committed", || {
         meta(&cluster, "progress")["split"].is_object().then_some(())
     });
     crash(&mut cluster, "one");
@@ -305,7 +301,7 @@ fn transaction_longer_than_the_timeout_resumes_midway() {
     for (number, record) in (1..).zip(cluster.records("t", 20_000)) {
         assert_eq!([&record.key["id"], &record.value["transaction"]["total_order"]], [number; 2]);
     }
-    let borders = until("END is visible", LIMIT, || {
+    let borders = until("END is visible", || {
         Some(cluster.read_topic("{}.transaction")).filter(|records| records.len() > 1)
     });
     assert_eq!(
@@ -329,13 +325,13 @@ fn p16_interrupted_keyless_copy_is_revoked_by_a_truncate() {
     let file = cluster.kafka_job_file("transaction_timeout = \"3 s\"\ndebezium.truncates = true\n[link]\nrate = \"500 KB/s\"");
     cluster.try_cli(&["submit", &file]).unwrap();
     cluster.await_state("copying");
-    until("a part is committed", LIMIT, || {
+    until("a part is committed", || {
         meta(&cluster, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
     });
     crash(&mut cluster, "one");
     assert_eq!(meta(&cluster, "copy/`{}`.`t`")["is_done"], false);
     cluster.try_cli(&["set", "{}", "link.rate=0"]).unwrap();
-    until("all rows follow the last truncate", LIMIT, || {
+    until("all rows follow the last truncate", || {
         let records = cluster.read_topic("{}.{}.t");
         let truncate = records.iter().rposition(|record| record.value["op"] == "t")?;
         (records.len() - truncate - 1 == 4000).then_some(())
@@ -489,7 +485,7 @@ fn filter_update_during_a_split_transaction_stops_the_job_until_it_is_undone() {
     cluster.job.table_rule = "table = \"t\"";
     cluster.start_kafka_job(SLOW_LINK);
     cluster.insert_rows(1, 20_000);
-    until("a part is committed", LIMIT, || {
+    until("a part is committed", || {
         meta(&cluster, "progress")["split"].is_object().then_some(())
     });
     cluster.job_command("pause");
@@ -547,7 +543,7 @@ fn purge_in_the_old_cluster_leaves_adopted_progress_alone() {
     cluster.try_cli(&["submit", "--adopt", &cluster.kafka_job_file("")]).unwrap();
     cluster.await_applied();
     old.any().json(&["purge", &cluster.job.name, "--yes"]).unwrap();
-    until("the old cluster has looked", LIMIT, || {
+    until("the old cluster has looked", || {
         old.any().log().contains("belongs to another job, and is kept").then_some(())
     });
     cluster.insert_rows(1, 3);

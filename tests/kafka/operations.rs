@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::LIMIT;
 use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
@@ -234,7 +233,7 @@ fn kafka_job_supports_plan_move_status_and_alerts() {
     cluster.await_consumer_equal();
     cluster.on_source(&["SET binlog_row_image = MINIMAL", "DELETE FROM {}.t"]);
     cluster.await_error("PEER1508");
-    until("the page has the alert", LIMIT, || {
+    until("the page has the alert", || {
         (cluster.try_cli(&["status"]).ok()?["alerts"][0]["rule"] == "failed").then_some(())
     });
 }
@@ -256,7 +255,7 @@ fn peer_copy_writes_a_schema_to_kafka_and_can_be_repeated() {
             .output()
             .unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        crate::support::wait::until("the rows are published", std::time::Duration::from_secs(20), || {
+        crate::support::wait::until("the rows are published", || {
             (cluster.read_topic("{}.{}.t").len() == expected).then_some(())
         });
     }

@@ -80,7 +80,7 @@ fn body(request: &str) -> Value {
 }
 
 fn await_log(peer: &TestPeer, part: &str) {
-    until(&format!("{} logs {part}", peer.name), Duration::from_secs(20), || {
+    until(&format!("{} logs {part}", peer.name), || {
         peer.log().contains(part).then_some(())
     });
 }
@@ -149,7 +149,7 @@ fn documented_receivers_get_alerts_after_retries() {
         "AUTH PLAIN {login}\r\nMAIL FROM:<peer@example.com>\r\nRCPT TO:<oncall@example.com>\r\nRCPT TO:<dba@example.com>\r\nDATA\r\n"
     );
     assert!(mail.await_message(&envelope).contains("\r\nSubject: [peer default] "));
-    let written = until("the command has run", Duration::from_secs(10), || {
+    let written = until("the command has run", || {
         fs::read_to_string(&output)
             .ok()
             .filter(|text| text.contains(r#""rule":"test""#))
@@ -291,9 +291,7 @@ fn terminated_peer_raises_an_alert_until_it_is_forgotten() {
     }
     peers.peer_mut("b").await_exit();
     peers.add("c", "dc1", &[]);
-    until("a knows c", Duration::from_secs(20), || {
-        ask(peers.peer("a"), "members")["members"].get(2).cloned()
-    });
+    until("a knows c", || ask(peers.peer("a"), "members")["members"].get(2).cloned());
     peers.peer_mut("c").terminate();
     web.await_message("FIRING: peer:c peer_gone");
     ask(peers.peer("a"), "node forget c");
@@ -311,7 +309,7 @@ fn verify_difference_raises_an_alert_until_repaired() {
     let peer = cluster.peers.any();
     peer.cli(&["verify", "verdict"]);
     await_log(peer, "verdict has rows that differ");
-    until("the overview counts the job", Duration::from_secs(10), || {
+    until("the overview counts the job", || {
         (ask(peer, "status")["jobs"][0]["health"] == "watch").then_some(())
     });
     peer.cli(&["verify", "verdict", "--repair", "apply"]);

@@ -1,7 +1,6 @@
 //! The log of a peer: its form, its level, and what never stands in it, in a core file or in an answer to a viewer.
 
 use std::fs;
-use std::time::Duration;
 
 use itertools::Itertools;
 use peer_flow::error::FlowError;
@@ -69,7 +68,7 @@ fn log_of_failures(format: &str) -> String {
             .contains(&format!("Duplicate entry '{VALUE}'"))
     );
     assert_viewer_sees_no_value(&cluster, token.trim());
-    let log = until("both failures are logged", Duration::from_secs(20), || {
+    let log = until("both failures are logged", || {
         Some(peer.log()).filter(|log| log.matches("sink task failed").count() == 2)
     });
     assert_eq!(
@@ -123,7 +122,7 @@ fn logs_follow_a_job_from_peer_to_peer() {
     let mut command = cluster.peers.peer(&source).command(&["logs", "logfollow", "--follow"]);
     let mut follower = command.stdout(output.reopen().unwrap()).spawn().unwrap();
     let await_lines = |words: &str, count: usize| {
-        until(&format!("{words} is logged"), Duration::from_secs(60), || {
+        until(&format!("{words} is logged"), || {
             Some(fs::read_to_string(output.path()).unwrap()).filter(|text| text.matches(words).count() >= count)
         })
     };
@@ -134,7 +133,7 @@ fn logs_follow_a_job_from_peer_to_peer() {
     await_lines("sink task started", 2);
     let text = await_lines(&format!("{source} source task started"), 2);
     assert!(text.lines().all_unique(), "{text}");
-    until("only the killed peer is unreachable", Duration::from_secs(20), || {
+    until("only the killed peer is unreachable", || {
         let answer = cluster.peers.peer(&source).json(&["logs", "logfollow", "-n", "1"]).unwrap();
         (answer["unreachable"] == json!([first_sink])).then_some(())
     });

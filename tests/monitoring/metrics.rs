@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
-use std::time::Duration;
 
 use peer_flow::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES, TABLE_CHANGES};
 use regex::Regex;
@@ -29,7 +28,7 @@ fn every_pipeline_stage_updates_its_metrics() {
         "INSERT INTO {}.t VALUES (4, 'four'), (5, 'five')",
         "DELETE FROM {}.t WHERE id = 1",
     ]);
-    cluster.await_equal(Duration::from_secs(20));
+    cluster.await_equal();
     cluster.await_status("caught up", |status| status["caught_up"] == true);
 
     let (source, sink) = (
@@ -67,14 +66,10 @@ fn every_pipeline_stage_updates_its_metrics() {
     let peer = cluster.peers.any();
     for (name, label, at_least) in least {
         // The sink's are published five times a second.
-        until(
-            &format!("{name}{{{label}}} is at least {at_least}"),
-            Duration::from_secs(5),
-            || {
-                let found = scrape(peer).get(&format!("{name}{{{label}}}")).copied()?;
-                (found >= at_least).then_some(())
-            },
-        );
+        until(&format!("{name}{{{label}}} is at least {at_least}"), || {
+            let found = scrape(peer).get(&format!("{name}{{{label}}}")).copied()?;
+            (found >= at_least).then_some(())
+        });
     }
     let all = scrape(peer);
     assert_eq!(
@@ -92,7 +87,7 @@ fn every_pipeline_stage_updates_its_metrics() {
     );
 
     cluster.job_command("pause");
-    until("the lag of a job that stands still rises", Duration::from_secs(20), || {
+    until("the lag of a job that stands still rises", || {
         (scrape(peer)[&format!("peer_applier_lag_seconds{{{sink}}}")] > 2.0).then_some(())
     });
     let states: Vec<_> = scrape(peer)
@@ -169,7 +164,7 @@ fn documented_prometheus_configuration_scrapes_and_alerts() {
     cluster.job.sink_site = Some("nowhere");
     cluster.submit_unchecked();
     for server in &servers {
-        let alert = until("Prometheus has an alert for the job", Duration::from_secs(20), || {
+        let alert = until("Prometheus has an alert for the job", || {
             let alerts = server.get("alerts")?;
             let is_unplaced = |alert: &&Value| alert["labels"]["state"] == "unplaced";
             alerts["alerts"].as_array()?.iter().find(is_unplaced).cloned()

@@ -1,7 +1,5 @@
 //! What `status` says to somebody who was woken up: who is in the way, how far a job is that stands, and who is gone for good.
 
-use std::time::Duration;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -13,11 +11,9 @@ use support::wait::until;
 
 use crate::support;
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 /// The status of a job once it is as wanted.
 fn await_status(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    until(what, LIMIT, || peer.status(job).ok().filter(&wanted))
+    until(what, || peer.status(job).ok().filter(&wanted))
 }
 
 fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
@@ -149,7 +145,7 @@ fn lag_metric(cluster: &TestCluster) -> Option<f64> {
 fn halted_job_shows_its_position_and_growing_lag() {
     let cluster = TestCluster::streaming("stands", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.await_status("caught up", |status| status["caught_up"] == true);
     cluster.job_command("pause");
     let first = cluster.await_status("it stands, and its position is known", |status| {
@@ -168,9 +164,7 @@ fn halted_job_shows_its_position_and_growing_lag() {
         line["lag_ms"].as_u64() > Some(1000) && line["rows_per_s"].is_null(),
         "{line:#}"
     );
-    until("the metric has it too", LIMIT, || {
-        lag_metric(&cluster).filter(|lag| *lag > 1.0)
-    });
+    until("the metric has it too", || lag_metric(&cluster).filter(|lag| *lag > 1.0));
 
     cluster.job_command("resume");
     let status = cluster.await_status("caught up again", |status| {
@@ -266,11 +260,11 @@ fn forgotten_peer_can_rejoin() {
         (found.as_ref().and_then(|member| member["state"].as_str()) == state).then_some(())
     };
     for name in ["one", "two"] {
-        until("its death is known", LIMIT, || knows(peers.peer(name), Some("dead")));
+        until("its death is known", || knows(peers.peer(name), Some("dead")));
     }
     peers.peer("one").json(&["node", "forget", "three"]).unwrap();
     for name in ["one", "two"] {
-        until("it is off the list", LIMIT, || knows(peers.peer(name), None));
+        until("it is off the list", || knows(peers.peer(name), None));
     }
     let seed = peers.peer("one").run_field("peer");
     peers.peer_mut("three").restart(Some(&seed));

@@ -1,7 +1,5 @@
 //! `peer status JOB --tables`, and the metrics of tables.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
@@ -30,7 +28,7 @@ fn tables(cluster: &TestCluster, flags: &[&str]) -> Option<Value> {
 
 #[track_caller]
 fn await_tables(cluster: &TestCluster, expected: &Value) {
-    until(&format!("the tables are {expected}"), Duration::from_secs(60), || {
+    until(&format!("the tables are {expected}"), || {
         let actual = tables(cluster, &[])?;
         println!("{actual}");
         (actual == *expected).then_some(())
@@ -86,7 +84,7 @@ fn p9_verdict_ends_with_anything_but_row_changes() {
         "INSERT INTO {}.replaced VALUES (1, 'x')",
         "INSERT INTO {}.unchanged VALUES (1, 'x')",
     ]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     cluster.job_command("verify");
     cluster.on_source(&[
         "ALTER TABLE {}.altered ADD w INT",
@@ -147,13 +145,13 @@ fn p9_difference_does_not_pass_to_the_next_table_of_that_name() {
 fn p9_running_verification_replaces_an_earlier_equal() {
     let cluster = TestCluster::streaming("tablerunning", &["a", "b"]);
     write_changes(&cluster);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     cluster.job_command("verify");
     cluster.on_target(&["INSERT INTO {}.a VALUES (9, 'x')"]);
     // At this rate, `b` takes minutes.
     let mut command = cluster.peers.any().command(&["verify", "tablerunning", "--rate", "100"]);
     let mut verifying = command.spawn().unwrap();
-    until("`a` is different", Duration::from_secs(20), || {
+    until("`a` is different", || {
         (tables(&cluster, &["--filter", ".a"])?[0][5] == "different").then_some(())
     });
     assert_eq!(verifying.try_wait().unwrap(), None);
@@ -183,7 +181,7 @@ fn many_tables_are_listed_in_pages_and_bounded_in_metrics() {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let cluster = TestCluster::builder("tablepages").tables(&names).two_sites(1, 1).start();
     cluster.on_source(&["INSERT INTO {}.t519 VALUES (1, 'x')"]);
-    let notable = until("the change is counted", Duration::from_secs(60), || {
+    let notable = until("the change is counted", || {
         tables(&cluster, &[]).filter(|tables| tables[0][0] == "t519")
     });
     assert_eq!(notable.as_array().unwrap().len(), 100);

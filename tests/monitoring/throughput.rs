@@ -2,8 +2,6 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use support::cluster::TestCluster;
 
 /// Transactions of each table that wait while the job is paused.
@@ -51,7 +49,7 @@ fn status_reports_commit_sizes_and_slow_keyless_tables() {
     let output = cluster.peers.any().cli(&["status", &cluster.job.name]);
     let screen = String::from_utf8_lossy(&output.stdout);
     assert!(screen.contains("\ncommits ") && screen.contains("\nrow-wise "), "{screen}");
-    cluster.await_equal(Duration::from_secs(20));
+    cluster.await_equal();
 }
 
 /// A job that copies 45 MB over a link of 1 MB/s, with an empty table `t` beside it whose copy is done.
@@ -87,7 +85,7 @@ fn copying_over_a_slow_link(word: &str) -> TestCluster {
 fn finish_unthrottled(cluster: &TestCluster) {
     cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
     cluster.await_state("streaming");
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
 }
 
 #[test]

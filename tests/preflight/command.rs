@@ -1,7 +1,5 @@
 //! `peer check` and the check of a submit with real peers: who looks, what is refused, what is waited for.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
@@ -148,7 +146,7 @@ fn refused(cluster: &TestCluster, args: &[&str]) -> String {
 fn credential_updates_are_checked_but_rate_updates_are_not() {
     let mut cluster = TestCluster::streaming("updated", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    cluster.await_equal(std::time::Duration::from_secs(60));
+    cluster.await_equal();
     let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let sink = text.find("[sink]").unwrap();
@@ -314,7 +312,7 @@ fn reverse_job(cluster: &TestCluster, name: &str) -> String {
 }
 
 fn failure_of(peer: &TestPeer, job: &str) -> String {
-    until("the job is failed", Duration::from_secs(60), || {
+    until("the job is failed", || {
         let status = peer.status(job).ok()?;
         assert_ne!(status["state"], "streaming", "it runs: {status:#}");
         (status["state"] == "failed").then(|| status.to_string())
@@ -356,7 +354,7 @@ fn replication_loop_is_refused_even_across_clusters() {
     // Once the direction has changed, nothing is in the way.
     cluster.job_command("stop");
     other.any().json(&["restart", "foreign"]).unwrap();
-    until("the other direction streams", Duration::from_secs(60), || {
+    until("the other direction streams", || {
         let status = other.any().status("foreign").ok()?;
         (status["state"] == "streaming").then_some(())
     });
@@ -375,7 +373,7 @@ fn race_cluster() -> TestCluster {
 fn await_one_direction(cluster: &TestCluster, back_peer: &TestPeer) -> &'static str {
     let (source, target) = (servers().source, servers().target);
     let jobs = [("race", cluster.peers.any(), source), ("back", back_peer, target)];
-    let refused = until("one job is refused", Duration::from_secs(60), || {
+    let refused = until("one job is refused", || {
         jobs.iter().position(|(job, peer, _)| {
             peer.status(job)
                 .is_ok_and(|status| status["state"] == "failed" && status["errors"][0]["code"] == "PEER2062")
@@ -384,7 +382,7 @@ fn await_one_direction(cluster: &TestCluster, back_peer: &TestPeer) -> &'static 
     let ((loser, _, to), (winner, peer, from)) = (jobs[refused], jobs[1 - refused]);
     TestCluster::await_job(peer, winner, "the other job streams", |status| status["state"] == "streaming");
     cluster.run(&from, &["INSERT INTO {}.t VALUES (1, 'a')"]);
-    until("the row arrives", Duration::from_secs(60), || {
+    until("the row arrives", || {
         (cluster.text(&to, "SELECT v FROM {}.t WHERE id = 1") == "a").then_some(())
     });
     loser

@@ -1,7 +1,5 @@
 //! Tables that are made empty on the target before there is a job: beside each other, interrupted, and as the job makes them later.
 
-use std::time::{Duration, Instant};
-
 use peer_mysql::connector::Connector;
 use peer_mysql::preflight::check_source;
 use peer_mysql::sink::preflight::check_target;
@@ -12,8 +10,7 @@ use peer_replication::job::JobSpec;
 use super::fixture::{CheckFixture, now_us};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, use_pair};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::support::wait::{Pending, until, until_async, until_ready};
 
 async fn facts(spec: &JobSpec) -> SourceFacts {
     let report = check_source(
@@ -99,26 +96,29 @@ async fn next_check_drops_tables_left_by_a_crashed_peer() {
         let (spec, source) = (fixture.spec.clone(), source.clone());
         async move { inspect(&spec, source).await }
     });
-    let start = Instant::now();
-    while leftover_tables(&fixture).await < 10 {
-        assert!(start.elapsed() < LIMIT && !dying.is_finished(), "it made no tables");
-    }
+    // The check drops its tables at the end, so this loop must not pause.
+    until_ready("the check has created tables", async {
+        while leftover_tables(&fixture).await < 10 {
+            assert!(!dying.is_finished(), "it made no tables");
+        }
+    })
+    .await;
     dying.abort();
     assert!(dying.await.unwrap_err().is_cancelled());
     // The server ends the session when it looks at the connection again.
-    loop {
+    until_async("the tables are dropped", async || {
         let report = inspect(&fixture.spec, source.clone()).await;
         assert_eq!(
             findings_with_code(&report.findings, "PEER2041")[0].severity,
             Severity::Ok,
             "{report:#?}"
         );
-        let left = leftover_tables(&fixture).await;
-        if left == 0 {
-            break;
+        match leftover_tables(&fixture).await {
+            0 => Ok(()),
+            left => Err(Pending::seen(format!("{left} tables are left"))),
         }
-        assert!(start.elapsed() < LIMIT, "{left} tables are left");
-    }
+    })
+    .await;
 }
 
 #[test]
@@ -153,8 +153,7 @@ fn job_replicates_tables_that_passed_the_dry_run() {
     let rows = "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, e, more, h, n, UNIX_TIMESTAMP(at), d) ORDER BY id) FROM {}.t";
     let expected = cluster.text(&cluster.source, rows);
     assert!(expected.contains("2020-01-01"), "{expected}");
-    let start = Instant::now();
-    loop {
+    until("the target has the rows", || {
         let is_altered = cluster.target_number(
             "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = '{}' AND table_name = 't' AND column_name = 'more'",
         );
@@ -162,16 +161,8 @@ fn job_replicates_tables_that_passed_the_dry_run() {
             1 => cluster.text(&servers().target, rows),
             _ => "not altered".to_owned(),
         };
-        if found == expected {
-            break;
-        }
-        assert!(
-            start.elapsed() < LIMIT,
-            "source: {expected}\ntarget: {found}\n{:#}",
-            cluster.status()
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        cluster.expect_equal(&found, &expected)
+    });
 }
 
 #[test]

@@ -11,6 +11,7 @@ use peer_replication::stream::TransactionSet;
 use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
 use crate::support::servers::servers;
 use crate::support::target::with_connector;
+use crate::support::wait::until_async;
 
 fn finding_with_code<'a>(findings: &'a [Diagnostic], id: &str) -> &'a Diagnostic {
     findings
@@ -56,21 +57,18 @@ async fn replica_with_the_same_uuid_or_server_id_is_reported() {
         assert_eq!(found.severity, severity, "{found:?}");
         assert!(found.found.contains(says) && !found.fix.is_empty(), "{found:?}");
         // The server forgets a replica when it next writes to it.
-        for _ in 0..600 {
+        until_async("the server forgets the replica", async || {
             let findings = fixture.check(&Case::default()).await;
             if finding_with_code(&findings, "PEER1832").severity == Severity::Ok {
-                break;
+                return Some(());
             }
             fixture
                 .run(ServerRole::Source, &["FLUSH BINARY LOGS".to_owned()])
                 .await
                 .unwrap();
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert_eq!(
-            finding_with_code(&fixture.check(&Case::default()).await, "PEER1832").severity,
-            Severity::Ok
-        );
+            None
+        })
+        .await;
     }
 }
 

@@ -20,21 +20,43 @@ fn ignored_tests() -> Vec<String> {
         .collect()
 }
 
+/// Returns a pattern for each `test(…)` in a text.
+fn patterns_in(text: &str) -> Vec<Regex> {
+    let pattern_of = |filter: regex::Captures<'_>| match filter[1].strip_prefix('=') {
+        Some(name) => format!("^{name}$"),
+        None => filter[1].trim_matches('/').to_owned(),
+    };
+    let filters = Regex::new(r"\btest\((.*?)\)").unwrap();
+    filters
+        .captures_iter(text)
+        .map(|filter| Regex::new(&pattern_of(filter)).unwrap())
+        .collect()
+}
+
 #[test]
 fn every_filter_matches_an_ignored_test() {
     let tests = ignored_tests();
-    for filter in Regex::new(r"\btest\((.*?)\)").unwrap().captures_iter(CONFIG) {
-        let pattern = match filter[1].strip_prefix('=') {
-            Some(name) => format!("^{name}$"),
-            None => filter[1].trim_matches('/').to_owned(),
-        };
-        let pattern = Regex::new(&pattern).unwrap();
+    for pattern in patterns_in(CONFIG) {
         assert!(
             tests.iter().any(|test| pattern.is_match(test)),
-            "{} matches no ignored test",
-            &filter[0]
+            "{pattern} matches no ignored test"
         );
     }
+}
+
+#[test]
+fn at_most_five_tests_run_alone() {
+    let config: toml::Table = CONFIG.parse().unwrap();
+    let overrides = config["profile"]["default"]["overrides"].as_array().unwrap();
+    let filters: Vec<&str> = overrides
+        .iter()
+        .filter(|settings| settings.get("threads-required").is_some_and(toml::Value::is_str))
+        .map(|settings| settings["filter"].as_str().unwrap())
+        .collect();
+    let patterns = patterns_in(&filters.join(" "));
+    let mut alone = ignored_tests();
+    alone.retain(|test| patterns.iter().any(|pattern| pattern.is_match(test)));
+    assert!((1..=5).contains(&alone.len()), "{alone:#?}");
 }
 
 #[test]

@@ -20,9 +20,7 @@ use tokio::time::timeout;
 
 use crate::support;
 use crate::support::target::with_connector;
-
-/// Longest wait for anything that must come.
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::support::wait::until_ready;
 
 fn database() -> DatabaseSpec {
     DatabaseSpec {
@@ -71,7 +69,7 @@ async fn run(statements: &[String]) {
 }
 
 async fn next(reader: &mut BinlogReader) -> Result<ReaderEvent, Error> {
-    timeout(LIMIT, reader.next()).await.expect("an event within the limit")
+    until_ready("an event", reader.next()).await
 }
 
 /// A transaction that has changes in scope.
@@ -747,7 +745,7 @@ async fn idle_source_reports_its_position() {
             }
         }
     };
-    let position = timeout(LIMIT, reached).await.expect("a heartbeat with the position");
+    let position = until_ready("a heartbeat with the position", reached).await;
     assert!(position.file.starts_with("binlog."), "{position:?}");
 }
 
@@ -768,7 +766,7 @@ async fn eviction_by_a_duplicate_replica_id_is_retryable() {
             }
         }
     };
-    let error = timeout(LIMIT, evicted).await.expect("the old reader ends");
+    let error = until_ready("the old reader ends", evicted).await;
     assert_eq!(error.disposition(), Disposition::Retry, "{error}");
 }
 
@@ -868,12 +866,12 @@ async fn large_event_on_a_slow_link_does_not_time_out() {
         .await
         .unwrap();
     let began = std::time::Instant::now();
-    loop {
-        let event = reader.next().await.expect("the line is slow, not dead");
-        if matches!(event, ReaderEvent::Changes { .. }) {
-            break;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60));
-    }
+    until_ready("the rows", async {
+        while !matches!(
+            reader.next().await.expect("the line is slow, not dead"),
+            ReaderEvent::Changes { .. }
+        ) {}
+    })
+    .await;
     assert!(began.elapsed() > Duration::from_secs(3), "the line was not slow");
 }

@@ -1,6 +1,6 @@
 //! An unlogged cascade has the source's result, whatever foreign keys the target has (docs/decisions/0019-cascades.md).
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use mysql_async::prelude::Queryable;
 
@@ -171,7 +171,7 @@ fn p14_resync_repairs_a_cascade_that_collides_with_a_stale_row() {
     cluster.await_failure("PEER1315");
     cluster.run_suggested_commands();
     cluster.await_state("streaming");
-    cluster.await_same_schema(Duration::from_secs(60));
+    cluster.await_same_schema();
 }
 
 #[test]

@@ -3,14 +3,10 @@
 
 use crate::support;
 
-use std::time::{Duration, Instant};
-
 use support::accounts;
 use support::cluster::TestCluster;
 use support::compare::difference;
 use support::servers::{self, Server, servers};
-
-const LIMIT: Duration = Duration::from_secs(90);
 
 /// `p` (2,000 rows) and its children `a` and `z` (20,000 rows each, before and behind it by name) in a job; beside it `tree`, which refers to
 /// itself.
@@ -56,7 +52,7 @@ fn rows_deleted_by_a_cascade_during_the_copy_stay_deleted() {
         cluster.status()
     );
     cluster.await_state("streaming");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -77,7 +73,7 @@ fn rows_that_a_cascade_moves_behind_the_cursor_are_copied() {
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.a WHERE p = 1999"), 0);
     cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
     cluster.await_state("streaming");
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -121,7 +117,7 @@ fn unlogged_cascades_apply_on_a_target_with_sql_layer_foreign_keys() {
         "UPDATE {}.p SET id = 20 WHERE id = 2",
         "DELETE FROM {}.tree WHERE id = 1",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.g"), 2);
 }
 
@@ -146,7 +142,7 @@ fn adding_the_parent_repairs_a_job_that_failed_on_a_new_cascade() {
     cluster.job_command("restart");
     cluster.await_state("streaming");
     cluster.on_source(&["DELETE FROM {}.p WHERE id = 2"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 /// Submits a job over these tables to a target of the test's own.
@@ -162,15 +158,8 @@ fn submit_to(cluster: &TestCluster, target: &Server, tables: &[&str]) {
 }
 
 fn await_same(cluster: &TestCluster, target: &Server, tables: &[&str]) {
-    let start = Instant::now();
     for table in tables {
-        while let Some(found) = cluster
-            .runtime
-            .block_on(difference(&cluster.source, target, &cluster.schema.base, table))
-        {
-            assert!(start.elapsed() < LIMIT, "after {LIMIT:?}: {found}\n{:#}", cluster.status());
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        cluster.await_no_difference(async || difference(&cluster.source, target, &cluster.schema.base, table).await);
     }
 }
 

@@ -140,6 +140,7 @@ async fn idle_connections_are_closed() {
     submit(&mut target, group(&fixture, 12, vec![insert(2, 1)])).await;
     complete(&mut target).await.unwrap();
     assert_eq!(fixture.sessions().await, 3);
+    // An idle connection is closed after 5 s. A longer pause has the same result.
     tokio::time::sleep(Duration::from_millis(5_100)).await;
     target.maintain(true).await.unwrap();
     assert_eq!(fixture.sessions().await, 1);

@@ -16,7 +16,7 @@ use serde_json::Value;
 use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{self, Dialect, servers};
-use support::wait::{has_applied, until};
+use support::wait::has_applied;
 
 use crate::support;
 
@@ -183,10 +183,17 @@ fn statement(schema: &str, random: &mut StdRng) -> String {
     }
 }
 
+/// A job suspends its copy while it lags, which a busy machine can make permanent. The writers pause for that time.
+static IS_COPY_SUSPENDED: AtomicBool = AtomicBool::new(false);
+
 /// Writes transactions of one to six statements until told to stop; a deadlock gives the transaction up.
 async fn write(mut conn: Conn, schema: String, seed: u64, stop: Arc<AtomicBool>, count: Arc<AtomicU64>) {
     let mut random = StdRng::seed_from_u64(seed);
     while !stop.load(Ordering::Relaxed) {
+        if IS_COPY_SUSPENDED.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            continue;
+        }
         let statements: Vec<String> = (0..random.random_range(1..=6))
             .map(|_| statement(&schema, &mut random))
             .collect();
@@ -214,40 +221,29 @@ async fn write(mut conn: Conn, schema: String, seed: u64, stop: Arc<AtomicBool>,
 }
 
 /// Waits for a state that `wanted` accepts.
-fn await_status(cluster: &TestCluster, what: &str, limit: Duration, wanted: impl Fn(&Value) -> bool) -> Value {
-    let mut last = Value::Null;
-    let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        until(what, limit, || {
-            last = cluster.status();
-            assert_ne!(last["state"], "failed", "the job failed: {last:#}");
-            wanted(&last).then(|| last.clone())
-        })
-    }));
-    found.unwrap_or_else(|_| panic!("{what}; last status: {last:#}"))
+fn await_status(cluster: &TestCluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    let status = cluster.await_progress(what, |status| {
+        IS_COPY_SUSPENDED.store(!status["copy"]["held"].is_null(), Ordering::Relaxed);
+        wanted(status)
+    });
+    IS_COPY_SUSPENDED.store(false, Ordering::Relaxed);
+    status
 }
 
 /// Kills the owner of a task, waits until another peer has it, then starts the killed one again.
 fn kill_owner(cluster: &mut TestCluster, task: &str, phase: &str) {
-    let owner = await_status(
-        cluster,
-        &format!("an owner of the {task} task"),
-        Duration::from_secs(30),
-        |s| s[task]["peer"].is_string(),
-    );
+    let owner = await_status(cluster, &format!("an owner of the {task} task"), |s| {
+        s[task]["peer"].is_string()
+    });
     let name = owner[task]["peer"].as_str().unwrap().to_owned();
     eprintln!("kill -9 {name} ({task}) while {} [{phase}]", owner["state"]);
     cluster.peers.peer_mut(&name).kill();
     let start = Instant::now();
-    let next = await_status(
-        cluster,
-        &format!("another peer runs the {task} task"),
-        Duration::from_secs(30),
-        |s| {
-            s[task]["peer"].is_string()
-                && s[task]["peer"] != name.as_str()
-                && ["copying", "streaming"].contains(&s["state"].as_str().unwrap_or(""))
-        },
-    );
+    let next = await_status(cluster, &format!("another peer runs the {task} task"), |s| {
+        s[task]["peer"].is_string()
+            && s[task]["peer"] != name.as_str()
+            && ["copying", "streaming"].contains(&s["state"].as_str().unwrap_or(""))
+    });
     eprintln!(
         "{} has it after {:.1} s, {}",
         next[task]["peer"],
@@ -291,14 +287,12 @@ fn submit(cluster: &mut TestCluster) {
     cluster.job.extra = "[link]\nrate = \"400 KB/s\"\n".into();
     assert_eq!(cluster.submit_tables(&table_names())["result"], "accepted");
     let is_copying = |s: &Value| s["state"] == "copying" && s["copy"]["rows"].as_u64() > Some(0);
-    await_status(cluster, "rows are copied", Duration::from_secs(30), is_copying);
+    await_status(cluster, "rows are copied", is_copying);
 }
 
 fn assert_ends_equal(cluster: &TestCluster) {
     let executed = cluster.runtime.block_on(cluster.source.executed());
-    await_status(cluster, "the target has everything", Duration::from_secs(60), |s| {
-        has_applied(s, &executed)
-    });
+    await_status(cluster, "the target has everything", |s| has_applied(s, &executed));
     for table in TABLES {
         if let Some(difference) = cluster.runtime.block_on(cluster.difference(table.name)) {
             panic!("{difference}");
@@ -315,15 +309,16 @@ fn one_run(run: u64) {
     submit(&mut cluster);
     kill_owner(&mut cluster, "sink", "copy");
     kill_owner(&mut cluster, "source", "copy");
-    await_status(&cluster, "the copy is done", Duration::from_secs(90), |s| {
-        s["state"] == "streaming"
-    });
+    await_status(&cluster, "the copy is done", |s| s["state"] == "streaming");
     kill_owner(&mut cluster, "sink", "stream");
     kill_owner(&mut cluster, "source", "stream");
-    let seconds = std::env::var("PEER_TEST_WRITE_SECONDS")
-        .ok()
-        .and_then(|s| s.parse().ok())
-        .unwrap_or(60);
+    let rows_of = |status: &Value| status["totals"]["rows"].as_u64().unwrap_or(0);
+    let rows = rows_of(&cluster.status());
+    await_status(&cluster, "the new owners have streamed rows", |status| {
+        rows_of(status) >= rows + 500
+    });
+    // `scripts/test --all` makes the writers go on for a minute.
+    let seconds = std::env::var("PEER_TEST_WRITE_SECONDS").map_or(0, |seconds| seconds.parse().expect("a number"));
     std::thread::sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed()));
     let written = cluster.runtime.block_on(stop_writers());
     assert_ends_equal(&cluster);
@@ -349,7 +344,7 @@ fn kills_between(source: &str, target: &str) {
     for kill in 0..kills {
         let before = cluster.status()["position"]["applied"].clone();
         let has_moved = |s: &Value| s["position"]["applied"] != before && (kill < kills / 2 || s["state"] == "streaming");
-        await_status(&cluster, "the job makes progress", Duration::from_secs(90), has_moved);
+        await_status(&cluster, "the job makes progress", has_moved);
         kill_owner(
             &mut cluster,
             ["sink", "source"][kill as usize % 2],

@@ -1,7 +1,5 @@
 //! Sources and targets other than MySQL 8 with GTIDs (docs/reference/servers.md). `crash_recovery.rs` has the kill test of each.
 
-use std::time::Duration;
-
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
@@ -235,7 +233,7 @@ fn table_without_a_key_is_copied_under_continuous_writes() {
     cluster.cli(&["submit", &schema_file(&cluster, &[])]);
     cluster.await_state("streaming");
     writing.abort();
-    cluster.await_same_schema(Duration::from_secs(60));
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -286,7 +284,7 @@ fn mysql_5_7_keeps_json_types_collations_and_newly_reserved_names() {
     cluster
         .runtime
         .block_on(async { cluster.source.conn().await.query_drop(drop).await.unwrap_err() });
-    cluster.await_same_schema(Duration::from_secs(60));
+    cluster.await_same_schema();
     assert_equal(&cluster);
     let collations = "SELECT GROUP_CONCAT(DISTINCT collation_name) FROM information_schema.columns WHERE table_schema = '{}'";
     assert_eq!(target_text(&cluster, collations), "utf8mb4_general_ci");
@@ -343,7 +341,7 @@ fn assert_copy_waits_for_commit(source: &str, plugin: &str) {
     cluster.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
     let (server, insert) = (cluster.source, cluster.expand("INSERT INTO {}.t VALUES (2, 'held')"));
     let held = cluster.runtime.spawn(async move { server.run(&[&insert]).await });
-    until("the commit waits", Duration::from_secs(20), || {
+    until("the commit waits", || {
         (cluster.runtime.block_on(server.sessions(awaits_semisync_ack)).len() == 1).then_some(())
     });
     cluster.cli(&["submit", &file]);
@@ -376,9 +374,7 @@ fn copy_waits_for_a_logged_commit_on_mariadb() {
 fn await_next_second(cluster: &TestCluster) -> String {
     let now = || cluster.text(&cluster.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%sZ')");
     let start = now();
-    until("the next second", Duration::from_secs(5), || {
-        Some(now()).filter(|time| *time != start)
-    })
+    until("the next second", || Some(now()).filter(|time| *time != start))
 }
 
 /// Prepared transactions leave holes in the position, a skip names one transaction, and a start names a time.

@@ -24,7 +24,7 @@ use peer_schema::row::{Change, Row, RowLayout};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
 use serde_json::{Value, json};
-use support::sink::{SOON, SinkHarness};
+use support::sink::SinkHarness;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
@@ -427,6 +427,6 @@ async fn custom_sink_stops_when_fenced() {
     let ended = files.fence_out(&request).await.unwrap().expect("an owner");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     source.send(&[part(11, true, true)]).await;
-    let error = harness.ended(SOON).await.unwrap_err();
+    let error = harness.ended().await.unwrap_err();
     assert_eq!(error.disposition(), Disposition::Superseded, "{error}");
 }

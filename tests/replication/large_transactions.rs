@@ -3,12 +3,12 @@
 //! The sizes here are small enough for the suite. `PEER_TEST_BIG_ROWS=5000000 PEER_TEST_BIG_MIB=2048 PEER_TEST_BINARY=target/release/peer
 //! scripts/test --test integration large_transactions --no-capture` measures the large ones; every test prints what the peers needed at most.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use support::cluster::TestCluster;
 use support::metrics::scrape;
 use support::servers::servers;
-use support::wait::until;
+use support::wait::{Pending, until};
 
 use crate::support;
 
@@ -16,8 +16,6 @@ use crate::support;
 const LIMIT_MIB: u64 = 64;
 /// What a peer may have at most: code, stacks, tables of the allocator and of the connections, and its limit.
 const PEAK_MIB_MAX: u64 = LIMIT_MIB + 126;
-/// For what takes seconds on a quiet machine, per 100,000 rows or 100 MiB.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A size from the environment, or that of the suite.
 fn size(name: &str, otherwise: u64) -> u64 {
@@ -68,7 +66,7 @@ fn transaction(cluster: &TestCluster, session: &str, statements: &[String]) {
 }
 
 /// Waits for all of the source's rows on the target, which come at once, and says what the peers needed.
-fn assert_applied_in_bounded_memory(cluster: &TestCluster, what: &str, units: u64) {
+fn assert_applied_in_bounded_memory(cluster: &TestCluster, what: &str) {
     let rows = "SELECT COUNT(*) FROM {}.t";
     let wanted: u64 = cluster
         .source_text(&cluster.expand(&rows.replace("COUNT(*)", "CAST(COUNT(*) AS CHAR)")))
@@ -76,7 +74,7 @@ fn assert_applied_in_bounded_memory(cluster: &TestCluster, what: &str, units: u6
         .unwrap();
     let start = Instant::now();
     let (mut seen, mut bytes) = (0, 0);
-    until(what, TIMEOUT * u32::try_from(units.max(1)).unwrap(), || {
+    until(what, || {
         let found = cluster.target_number(rows);
         assert!(found == 0 || found == wanted, "{found} of {wanted} rows are visible");
         let status = cluster.status();
@@ -85,7 +83,7 @@ fn assert_applied_in_bounded_memory(cluster: &TestCluster, what: &str, units: u6
             seen = rows.max(seen);
             bytes = status["transaction"]["bytes"].as_u64().unwrap_or(0).max(bytes);
         }
-        (found == wanted).then_some(())
+        if found == wanted { Ok(()) } else { Err(Pending::job(&status)) }
     });
     let sum = |server| {
         cluster.text(
@@ -123,7 +121,7 @@ fn memory_is_bounded_for_a_transaction_with_many_rows() {
     let cluster = streaming("bigrows");
     let rows = size("PEER_TEST_BIG_ROWS", 150_000);
     transaction(&cluster, "DO 0", &[insert(1, rows, 32)]);
-    assert_applied_in_bounded_memory(&cluster, "narrow rows", rows / 100_000);
+    assert_applied_in_bounded_memory(&cluster, "narrow rows");
 }
 
 #[test]
@@ -132,7 +130,7 @@ fn memory_is_bounded_for_a_transaction_with_large_rows() {
     let cluster = streaming("bigbytes");
     let mib = size("PEER_TEST_BIG_MIB", 220);
     transaction(&cluster, "DO 0", &[insert(1, mib * 16, 64 << 10)]);
-    assert_applied_in_bounded_memory(&cluster, "rows of 64 KiB", mib / 100);
+    assert_applied_in_bounded_memory(&cluster, "rows of 64 KiB");
 }
 
 #[test]
@@ -142,7 +140,7 @@ fn memory_is_bounded_for_a_compressed_transaction() {
     let mib = size("PEER_TEST_BIG_MIB", 220);
     let session = "SET SESSION binlog_transaction_compression = ON";
     transaction(&cluster, session, &[insert(1, mib * 16, 64 << 10)]);
-    assert_applied_in_bounded_memory(&cluster, "compressed rows of 64 KiB", mib / 100);
+    assert_applied_in_bounded_memory(&cluster, "compressed rows of 64 KiB");
 }
 
 /// Waits until rows are queued in the sink, and the sink has then been blocked by the target for three seconds.
@@ -154,11 +152,11 @@ fn await_back_pressure(cluster: &TestCluster) {
         scrape(cluster.peers.peer("bj-1")).remove(&series)
     };
     let blocked_seconds = || sink_metric("peer_applier_target_wait_seconds_total");
-    until("rows are queued in the sink", TIMEOUT, || {
+    until("rows are queued in the sink", || {
         sink_metric("peer_applier_queue_bytes").filter(|bytes| *bytes > 0.0)
     });
     let before = blocked_seconds().unwrap_or_default();
-    until("the sink stays blocked by the target", TIMEOUT, || {
+    until("the sink stays blocked by the target", || {
         blocked_seconds().filter(|seconds| *seconds >= before + 3.0)
     });
 }
@@ -175,7 +173,7 @@ fn p7_memory_is_bounded_while_the_target_stalls() {
     )]);
     await_back_pressure(&cluster);
     drop(stalled);
-    until("all rows are on the target", Duration::from_secs(60), || {
+    until("all rows are on the target", || {
         (cluster.target_number("SELECT COUNT(*) FROM {}.t") == ROWS).then_some(())
     });
     for peer in &cluster.peers.members {

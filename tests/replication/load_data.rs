@@ -2,16 +2,12 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::cluster::TestCluster;
 use support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(120);
 
 /// Loads `text` as a file of the client's, with `settings` set before.
 fn load(cluster: &TestCluster, settings: &str, text: &str, sql: &str) {
@@ -52,14 +48,14 @@ fn load_data_replicates_in_row_format_and_fails_in_statement_format() {
         "BEGIN; INSERT INTO {}.t VALUES (30000, 'beside'); DELETE FROM {}.t WHERE id < 10; COMMIT",
         "DELETE FROM {}_out.m",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let elsewhere = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE {}_out.m (id)";
     load(&cluster, "SET SESSION binlog_format = STATEMENT", "7\n8\n", elsewhere);
     cluster.on_source(&["INSERT INTO {}.t VALUES (40000, 'behind')"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let text = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE {}.t (id)";
     load(&cluster, "SET SESSION binlog_format = STATEMENT", "50000\n", text);
-    let failed: Value = until("the job is failed", LIMIT, || {
+    let failed: Value = until("the job is failed", || {
         let status = cluster.status();
         (status["state"] == "failed").then_some(status)
     });

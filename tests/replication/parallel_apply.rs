@@ -1,7 +1,5 @@
 //! Groups that run in parallel and depend on each other in every way (docs/algorithms/fenced-commit.md#parallel).
 
-use std::time::Duration;
-
 use crate::support::cluster::TestCluster;
 use crate::support::random::Random;
 
@@ -45,6 +43,6 @@ fn p2_backlog_of_dependent_transactions_is_applied_correctly() {
     let backlog: Vec<String> = (0..3000).map(|_| statement(&mut random)).collect();
     cluster.on_source(&[&backlog.join(";")]);
     cluster.job_command("resume");
-    cluster.await_same_schema(Duration::from_secs(120));
+    cluster.await_same_schema();
     assert!(cluster.status()["failure"].is_null());
 }

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use peer_flow::disk::RelaySegment;
 
@@ -11,11 +10,9 @@ use crate::support::servers::RestoreWritable;
 use crate::support::sites::MANY_ROWS;
 use crate::support::wait::until;
 
-const LIMIT: Duration = Duration::from_secs(90);
-
 /// The server keeps a file for as long as a dump reads it.
 fn purge(sites: &TestCluster) {
-    until("the binlog is purged", LIMIT, || {
+    until("the binlog is purged", || {
         sites.on_site(
             0,
             &[
@@ -42,7 +39,7 @@ fn await_recorded(sites: &TestCluster) -> PathBuf {
         serde_json::from_slice::<RelaySegment>(index)
             .is_ok_and(|segment| executed.subtract(&segment.from).is_subset_of(&segment.gtids))
     };
-    until("the relay log has it all", LIMIT, || {
+    until("the relay log has it all", || {
         contents(&folder).iter().any(has_all).then_some(())
     });
     folder
@@ -92,7 +89,7 @@ fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     sites.cli(&["pause", "0-1"]);
     sites.await_job_state("0-1", "paused");
     sites.on_site(0, &[MANY_ROWS, MANY_ROWS]);
-    until("the status warns, and says that the relay log is full", LIMIT, || {
+    until("the status warns, and says that the relay log is full", || {
         Some(sites.cli(&["status", "0-1"])).filter(|status| {
             status["headline"].to_string().contains("may purge binary logs")
                 && status["binlog"]["relay_fault"] == "the relay log is full"
@@ -100,7 +97,7 @@ fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     });
     assert!(contents(&folder).concat().len() <= 5 << 20);
     sites.cli(&["purge", "0-1", "--yes"]);
-    until("the relay log is deleted", LIMIT, || (!folder.exists()).then_some(()));
+    until("the relay log is deleted", || (!folder.exists()).then_some(()));
 }
 
 /// A kill in the middle of a transaction leaves the same incomplete segment as a full log does.
@@ -120,7 +117,7 @@ fn partly_recorded_transaction_does_not_use_up_the_relay_log() {
 
     // 6 MB in one transaction.
     sites.on_site(0, &["BEGIN", MANY_ROWS, MANY_ROWS, "COMMIT"]);
-    until("the relay log is full", LIMIT, || {
+    until("the relay log is full", || {
         (sites.cli(&["status", "0-1"])["binlog"]["relay_fault"] == "the relay log is full").then_some(())
     });
     sites.cli(&["submit", "--update", &job_file("8 MiB")]);

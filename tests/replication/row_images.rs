@@ -2,8 +2,6 @@
 
 use crate::support;
 
-use std::time::Duration;
-
 use support::cluster::TestCluster;
 use support::servers::servers;
 use support::wait::until;
@@ -13,12 +11,9 @@ const ROWS: &str = "100000";
 /// Resident memory of a peer with both tasks, whatever the number of rows: the queues' bounds and what stands around them.
 const PEAK_MIB_MAX: u64 = 600;
 
-/// A row of 60 MiB goes through two peers and two servers on a busy machine.
-const LIMIT: Duration = Duration::from_secs(600);
-
 /// Waits until both servers answer the same to a query that has an answer.
 fn await_same(cluster: &TestCluster, sql: &str) {
-    until(sql, LIMIT, || {
+    until(sql, || {
         let (source, target) = (cluster.text(&cluster.source, sql), cluster.text(&servers().target, sql));
         (!source.is_empty() && source == target).then_some(())
     });
@@ -151,7 +146,7 @@ fn target_triggers_are_saved_and_dropped_on_request() {
     let left = "SELECT GROUP_CONCAT(TRIGGER_NAME) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = '{}'";
     assert_eq!(cluster.text(&servers().target, left), "stays");
     cluster.on_target(&[&trigger("late")]);
-    support::wait::until("the late trigger is gone too", std::time::Duration::from_secs(90), || {
+    support::wait::until("the late trigger is gone too", || {
         (cluster.text(&servers().target, left) == "stays").then_some(())
     });
     let kept = format!(
@@ -165,7 +160,7 @@ fn target_triggers_are_saved_and_dropped_on_request() {
     let meta = &cluster.schema.meta;
     let lock = cluster.locked(&format!("LOCK TABLES {meta}.dropped_trigger WRITE"));
     cluster.on_target(&[&trigger("promoted")]);
-    let waiter = support::wait::until("the owner has found the trigger", std::time::Duration::from_secs(90), || {
+    let waiter = support::wait::until("the owner has found the trigger", || {
         cluster.target_lock_waiters(&format!("`{meta}`.`dropped_trigger`")).pop()
     });
     cluster.on_target(&[&format!(

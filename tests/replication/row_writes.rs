@@ -11,7 +11,6 @@ use crate::support::line::Line;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
 
-const LIMIT: Duration = Duration::from_secs(40);
 const NATIVE: &[&str] = &["--innodb_native_foreign_keys=ON"];
 const IMAGE_CHECK: &str = "[apply]\ncheck = \"image\"\n";
 
@@ -74,7 +73,7 @@ fn deep_cascades_are_complete_on_every_path() {
     let mut cluster = family("deepall");
     cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
     start(&mut cluster);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let cascade = |id: u32| {
         format!(
             "DELETE FROM {{}}.a WHERE id = {id}; DELETE FROM {{}}.tree WHERE id = {}",
@@ -82,7 +81,7 @@ fn deep_cascades_are_complete_on_every_path() {
         )
     };
     cluster.on_source(&[&cascade(1), "UPDATE {}.a SET id = 100 WHERE id = 20"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 
     // In a transaction with a conflict, and in a large one.
     cluster.on_target(&["DELETE FROM {}.d WHERE id = 40"]);
@@ -94,12 +93,12 @@ fn deep_cascades_are_complete_on_every_path() {
         &cascade(4),
         "UPDATE {}.a SET id = 101, doc = JSON_SET(doc, '$.n', 0) WHERE id = 21",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 
     cluster.cli(&["set", &cluster.job.name, "apply.check=image"]);
     cluster.on_target(&["UPDATE {}.a SET v = 'different' WHERE id = 6"]);
     cluster.on_source(&[&cascade(5), &cascade(6)]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -120,7 +119,7 @@ fn deep_cascades_are_complete_in_a_wider_table() {
     ]);
     start(&mut cluster);
     cluster.on_source(&["DELETE FROM {}.tree WHERE id = 1"]);
-    until("the tree is deleted", LIMIT, || {
+    until("the tree is deleted", || {
         (cluster.target_number("SELECT COUNT(*) FROM {}.tree") == 1).then_some(())
     });
 }
@@ -135,7 +134,7 @@ fn deep_cascades_are_complete_without_row_events() {
     cluster.start_job_from(&file);
     cluster.on_source(&["DELETE FROM {}.a WHERE id = 1", "DELETE FROM {}.tree WHERE id = 1"]);
     let counts = "SELECT CONCAT((SELECT COUNT(*) FROM {}.d), ' ', (SELECT COUNT(*) FROM {}.tree))";
-    until("the cascades are complete", LIMIT, || {
+    until("the cascades are complete", || {
         (cluster.text(&target, counts) == "39 35").then_some(())
     });
 }
@@ -159,7 +158,7 @@ fn stored_generated_columns_hold_the_values_of_any_source_time_zone() {
         &insert("keyed", 0),
     ]);
     start(&mut cluster);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.on_source(&["SET time_zone = '-03:30'", &insert("t", 1000), &insert("keyed", 1000)]);
     cluster.on_source(&[
         "SET time_zone = '+08:00'",
@@ -168,7 +167,7 @@ fn stored_generated_columns_hold_the_values_of_any_source_time_zone() {
         "DELETE FROM {}.keyed WHERE id % 2 = 0",
     ]);
     // After a change of time zone, the rows are applied one at a time, with several round trips each.
-    cluster.await_equal(4 * LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -187,7 +186,7 @@ fn value_that_causes_a_functional_index_warning_is_replicated() {
         "UPDATE {}.t SET code = '4x' WHERE id = 1",
         "DELETE FROM {}.t WHERE id = 2",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -229,7 +228,7 @@ fn oversized_json_decimals_keep_their_digits() {
     (100..)
         .zip(&values)
         .for_each(|(id, value)| cluster.on_source(&[&insert(id, value)]));
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 /// The kinds of row event in the binlog of `server` for table `t`, without repetitions.
@@ -274,7 +273,7 @@ fn update_in_every_way(cluster: &TestCluster) {
         "UPDATE {}.t SET id = id + 1 ORDER BY id DESC",
     ] {
         cluster.on_source(&[update]);
-        cluster.await_equal(LIMIT);
+        cluster.await_equal();
     }
 }
 
@@ -328,7 +327,7 @@ fn two_way_keeps_updates_and_isolates_a_concurrent_change() {
     update_in_every_way(cluster);
     assert_eq!(logged_kinds(cluster, servers().target), ["Write_rows", "Update_rows"]);
     cluster.on_source(&[&format!("INSERT INTO {{}}.t (id) SELECT 1000 + n FROM {}", numbers(ROWS))]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let before = savepoints(cluster);
     for job in ["0-1", "1-0"] {
         sites.cli(&["stop", job, "--fence"]);
@@ -338,7 +337,7 @@ fn two_way_keeps_updates_and_isolates_a_concurrent_change() {
     for job in ["0-1", "1-0"] {
         sites.cli(&["resume", job]);
     }
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     assert_eq!(
         logged_kinds(cluster, servers().target),
         ["Write_rows", "Update_rows"].repeat(2)
@@ -369,9 +368,7 @@ fn large_transaction_with_conflicts_finishes_without_a_takeover() {
     cluster.on_target(&["DELETE FROM {}.t WHERE id BETWEEN 3001 AND 3200 OR id = 17777"]);
     cluster.on_source(&["UPDATE {}.t SET v = 'y'"]);
     let updated = || cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE v = 'y'");
-    until("the transaction is committed", LIMIT * 3, || {
-        (updated() == ROWS as u64).then_some(())
-    });
+    until("the transaction is committed", || (updated() == ROWS as u64).then_some(()));
     assert_eq!(cluster.target_number(&epoch), epoch_before);
     let used = savepoints(&cluster) - savepoints_before;
     assert!(used < ROWS as u64 / 10, "{used} savepoints");

@@ -1,7 +1,5 @@
 //! Several jobs on one source and one target: they share a binlog dump and their idle connections, and a slow one delays no other.
 
-use std::time::Duration;
-
 use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::job::JobFile;
@@ -9,7 +7,6 @@ use crate::support::random::Random;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::{has_applied, until};
 
-const LIMIT: Duration = Duration::from_secs(90);
 /// Each has a job of the same name.
 const TABLES: [&str; 4] = ["slow", "ta", "tb", "tc"];
 const FELL_BEHIND: &str = "fell behind the shared binlog dump";
@@ -39,7 +36,7 @@ fn dumps(cluster: &TestCluster) -> Vec<u64> {
 }
 
 fn await_one_dump(cluster: &TestCluster) {
-    until("all jobs share one dump", LIMIT, || (dumps(cluster).len() == 1).then_some(()));
+    until("all jobs share one dump", || (dumps(cluster).len() == 1).then_some(()));
 }
 
 fn await_applied(cluster: &TestCluster, jobs: &[&str]) {
@@ -130,7 +127,7 @@ fn jobs_leave_and_rejoin(cluster: &mut TestCluster, seed: u64) {
 fn end_prepared(cluster: &TestCluster, xid: &str, commits: bool) {
     let verb = if commits { "COMMIT" } else { "ROLLBACK" };
     // Older servers release a prepared transaction only when they have closed its session.
-    until("the transaction is detached", LIMIT, || {
+    until("the transaction is detached", || {
         cluster.runtime.block_on(async {
             let mut conn = cluster.source.conn().await;
             mysql_async::prelude::Queryable::query_drop(&mut conn, format!("XA {verb} {xid}"))
@@ -174,10 +171,10 @@ fn jobs_share_a_dump_with_mariadb_gtids() {
 fn idle_jobs_keep_no_connections_and_receive_no_foreign_transactions() {
     let cluster = start("shareidle", servers::start("shareidle", &[]));
     let writers = format!("SELECT COUNT(*) FROM {}.session", cluster.schema.meta);
-    until("the writers are closed", LIMIT, || {
+    until("the writers are closed", || {
         (cluster.target_number(&writers) == 0).then_some(())
     });
-    until("the jobs share a dump and a session", LIMIT, || {
+    until("the jobs share a dump and a session", || {
         let sessions = cluster.source.sessions(|process| process.user == accounts::SOURCE);
         (cluster.runtime.block_on(sessions).len() == 2).then_some(())
     });
@@ -188,7 +185,7 @@ fn idle_jobs_keep_no_connections_and_receive_no_foreign_transactions() {
     assert!(received("tb") - before < 1_000, "{} items", received("tb") - before);
     let executed = cluster.runtime.block_on(cluster.source.executed()).to_string();
     let position = format!("SELECT gtid_set FROM {}.progress WHERE job = 'tb'", cluster.schema.meta);
-    until("the idle job saves its position", LIMIT, || {
+    until("the idle job saves its position", || {
         (cluster.text(&servers().target, &position) == executed).then_some(())
     });
     assert_eq!(cluster.target_number(&format!("{writers} WHERE job = 'tb'")), 0);
@@ -204,7 +201,7 @@ fn jobs_survive_the_loss_of_the_heartbeat_session() {
     let lock = cluster.locked(&format!("LOCK TABLES {meta}.heartbeat READ"));
     let waiter = |other_than: u64| {
         let found = || cluster.target_lock_waiters(meta).into_iter().find(|id| *id != other_than);
-        until("a heartbeat waits for the lock", LIMIT, found)
+        until("a heartbeat waits for the lock", found)
     };
     let first = waiter(0);
     cluster.on_target(&[&format!("KILL {first}")]);
@@ -223,10 +220,14 @@ fn p9_idle_job_notices_that_the_target_has_lost_a_commit() {
     let meta = &cluster.schema.meta;
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     cluster.await_caught_up(&["t"]);
-    cluster.on_target(&[&format!("CREATE TABLE {meta}.saved AS SELECT * FROM {meta}.progress")]);
+    // At the default isolation level, the copy would be a locking read.
+    cluster.on_target(&[
+        "SET SESSION transaction_isolation = 'READ-COMMITTED'",
+        &format!("CREATE TABLE {meta}.saved AS SELECT * FROM {meta}.progress"),
+    ]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_caught_up(&["t"]);
-    until("the writer is closed", LIMIT, || {
+    until("the writer is closed", || {
         (cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.session")) == 0).then_some(())
     });
     let restore = format!("REPLACE INTO {meta}.progress SELECT * FROM {meta}.saved");

@@ -20,12 +20,14 @@ use peer_schema::table::SchemaId;
 use support::job::job_spec;
 use support::line::Line;
 use support::servers::servers;
-use support::sink::{SOON, SinkHarness, Source, batch};
+use support::sink::{SinkHarness, Source, batch};
 use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, unshared, update};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::support;
+use crate::support::control_clock::within;
+use crate::support::wait::until_ready;
 
 /// Enough that no group is full.
 const GROUP_BYTES: u64 = 8 << 20;
@@ -182,7 +184,7 @@ async fn stream_interrupted_mid_transaction_resumes_exactly_once() {
 
     assert!(!recorded(&fixture, "fence", "owner_id").await.is_empty());
     harness.stop.cancel();
-    harness.ended(Duration::from_secs(5)).await.expect("a clean stop");
+    harness.ended().await.expect("a clean stop");
     assert_eq!(recorded(&fixture, "fence", "owner_id").await, "", "released");
     let committed = recorded(&fixture, "progress", "gtid_set").await;
     assert_eq!(committed, executed(14).to_string(), "a clean stop writes what was passed");
@@ -217,7 +219,7 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
 
     // What `peer restart` does.
     harness.stop.cancel();
-    harness.ended(SOON).await.expect("a clean stop");
+    harness.ended().await.expect("a clean stop");
     start_as(&mut harness, 3);
     streaming(&fixture, &mut harness).await;
     for generation in 4..=6 {
@@ -330,7 +332,7 @@ async fn only_fatal_source_errors_stop_the_job() {
             harness.until("the status says what failed", why).await;
         }
     }
-    let error = harness.ended(SOON).await.expect_err("fatal");
+    let error = harness.ended().await.expect_err("fatal");
     assert_eq!(
         (error.disposition(), error.code().to_string().as_str()),
         (Disposition::Fatal, "PEER1305")
@@ -365,11 +367,11 @@ async fn replaced_owner_stops_without_an_error() {
     let mut second = harness.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
     let _ = source.stream.send_frame(batch(&[txn(11, vec![added(11)])])).await;
-    let ended = tokio::time::timeout(SOON, older).await.expect("ends in time");
+    let ended = until_ready("the older owner ends", older).await;
     let error = ended.expect("no panic").expect_err("superseded");
     assert_eq!(error.disposition(), Disposition::Superseded, "{error}");
     second.send(&[txn(11, vec![added(12)])]).await;
-    support::wait::until_async("the newer owner's row", SOON, || async {
+    support::wait::until_async("the newer owner's row", || async {
         (fixture.rows().await == rows(&[1, 2, 3, 12])).then_some(())
     })
     .await;
@@ -388,7 +390,9 @@ async fn unresponsive_target_is_handed_to_another_peer() {
     line.die();
     source.send(&[txn(11, vec![added(11)])]).await;
     // Well before the 30 s that a commit may take.
-    let error = harness.ended(Duration::from_secs(15)).await.expect_err("gives up");
+    let error = within(Duration::from_secs(5), "the sink gives up", harness.ended())
+        .await
+        .expect_err("gives up");
     assert_eq!(error.disposition(), Disposition::Unavailable, "{error}");
 }
 

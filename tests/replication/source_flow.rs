@@ -1,7 +1,6 @@
 //! One subscription from the sink's end of a real stream: what comes first, what a resumed copy sends, and how it fails.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use peer::actors::source::task::{self, SourceArgs};
@@ -30,11 +29,11 @@ use support::schema::TestSchema;
 use support::servers::{servers, use_pair};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::support;
 use crate::support::target::with_connector;
+use crate::support::wait::until_ready;
 
 /// A running source flow and the sink's end of its stream.
 struct Subscription {
@@ -96,9 +95,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
 impl Subscription {
     async fn next(&mut self) -> Received {
         while self.waiting.is_empty() {
-            let frame = timeout(Duration::from_secs(20), self.frames.recv_frame())
-                .await
-                .expect("within 20 s");
+            let frame = until_ready("a frame", self.frames.recv_frame()).await;
             let frame = frame.expect("the stream lives").expect("the stream goes on");
             if frame.kind == DATA {
                 self.waiting = decode_batch(frame.body).expect("decodes");
@@ -138,9 +135,7 @@ impl Subscription {
         assert!(self.waiting.is_empty(), "unexpected items: {:?}", self.waiting);
         let mut heartbeats = 0;
         while heartbeats < count {
-            let frame = timeout(Duration::from_secs(20), self.frames.recv_frame())
-                .await
-                .expect("within 20 s");
+            let frame = until_ready("a frame", self.frames.recv_frame()).await;
             let frame = frame.expect("the stream lives").expect("the stream goes on");
             if frame.kind == DATA {
                 let items = decode_batch(frame.body).expect("decodes");

@@ -3,14 +3,11 @@
 use crate::support;
 
 use std::process::Command;
-use std::time::Duration;
 
 use support::accounts;
 use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{Role, servers, start_as};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn as_statement(cluster: &TestCluster, sql: &str) {
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT", sql]);
@@ -77,7 +74,7 @@ fn p11_pt_table_checksum_does_not_stop_a_job() {
     let chunks: u32 = cluster.source_text("SELECT COUNT(*) FROM percona.checksums").parse().unwrap();
     assert!(chunks > 6, "{chunks}");
     cluster.on_source(&["INSERT INTO {}.t (id, v) VALUES (1000, 'after')"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     let copied = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'percona'";
     assert_eq!(cluster.target_number(copied), 0);
 }

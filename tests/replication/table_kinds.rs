@@ -3,12 +3,11 @@
 use crate::support;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use support::cluster::TestCluster;
 use support::servers::servers;
 
-const LIMIT: Duration = Duration::from_secs(60);
+use crate::support::wait::deadline;
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -46,7 +45,7 @@ fn p11_tables_of_other_engines_arrive_as_innodb() {
         "ALTER TABLE {}.fixed ADD c INT",
         "INSERT INTO {}.fixed (v, c) VALUES ('altered', 1)",
     ]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let others = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND engine <> 'InnoDB'";
     assert_eq!(cluster.target_number(others), 0);
 }
@@ -70,7 +69,7 @@ fn p1_myisam_tables_are_copied_while_they_are_written() {
     std::thread::scope(|threads| {
         threads.spawn(|| {
             let started = std::time::Instant::now();
-            for round in (0..).take_while(|_| !is_copied.load(Ordering::Relaxed) && started.elapsed() < LIMIT * 2) {
+            for round in (0..).take_while(|_| !is_copied.load(Ordering::Relaxed) && started.elapsed() < deadline()) {
                 let write = |n: u32| {
                     let id = round * 100 + n;
                     format!(
@@ -84,7 +83,7 @@ fn p1_myisam_tables_are_copied_while_they_are_written() {
         cluster.start_job();
         is_copied.store(true, Ordering::Relaxed);
     });
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -114,6 +113,6 @@ fn p11_table_names_differing_in_case_stay_distinct() {
         "TRUNCATE {}.stock",
         "INSERT INTO {}.stock VALUES (2, 'lower')",
     ]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
     assert_eq!(cluster.text(&servers().target, "SELECT v FROM {}.Stock"), "upper");
 }

@@ -1,8 +1,6 @@
 //! XA on the source: rows arrive at their XA COMMIT, once, whatever dies in between (docs/algorithms/xa.md).
 
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -13,10 +11,9 @@ use support::wait::until;
 use tokio::runtime::Runtime;
 
 use crate::advice::printed_fix::PrintedFix;
-use crate::support;
+use tokio_util::sync::CancellationToken;
 
-/// For what takes seconds on a quiet machine.
-const LIMIT: Duration = Duration::from_secs(90);
+use crate::support;
 
 /// Rolls back what a test that fails leaves prepared: nobody could drop its tables.
 struct XaCleanup(Server);
@@ -53,21 +50,9 @@ fn commit(cluster: &TestCluster, xid: &str) {
     cluster.on_source(&[&format!("XA COMMIT {xid}")]);
 }
 
-fn await_job(cluster: &TestCluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let mut last = Value::Null;
-    let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        until(what, LIMIT, || {
-            last = cluster.peers.any().status(&cluster.job.name).ok()?;
-            assert_ne!(last["state"], "failed", "{last:#}");
-            wanted(&last).then(|| last.clone())
-        })
-    }));
-    waited.unwrap_or_else(|_| panic!("{what}; last status: {last:#}"))
-}
-
 /// Waits until the job has failed, for longer than it waits for prepared transactions, and says why.
 fn failure(cluster: &TestCluster) -> String {
-    until("the job is failed", 2 * LIMIT, || {
+    until("the job is failed", || {
         let status = cluster.status();
         (status["state"] == "failed").then(|| status["errors"][0].to_string())
     })
@@ -75,16 +60,14 @@ fn failure(cluster: &TestCluster) -> String {
 
 /// Waits until the target has all that is committed on the source now, and everything is equal.
 fn await_equal(cluster: &TestCluster) {
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     assert_ne!(cluster.status()["state"], "failed", "{:#}", cluster.status());
 }
 
 /// Waits for a row that is written now to arrive, so that everything before it was looked at.
 fn pass(cluster: &TestCluster, id: u32) {
     cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'behind')")]);
-    until("the row behind", LIMIT, || {
-        (rows(cluster, "t", &id.to_string()) == 1).then_some(())
-    });
+    until("the row behind", || (rows(cluster, "t", &id.to_string()) == 1).then_some(()));
 }
 
 fn rows(cluster: &TestCluster, table: &str, ids: &str) -> u64 {
@@ -114,7 +97,7 @@ fn xa_rows_arrive_on_commit_and_never_on_rollback() {
     pass(&cluster, 100);
     assert_eq!(rows(&cluster, "t", "10, 11"), 0, "rows that are not committed arrived");
     let waiting = |status: &Value| status["prepared"]["transactions"] == 3 && status["caught_up"] == true;
-    let status = await_job(&cluster, "three are prepared, nothing else is missing", waiting);
+    let status = cluster.await_progress("three are prepared, nothing else is missing", waiting);
     assert_eq!(
         (status["prepared"]["xid"].as_str(), &status["lag_ms"]),
         (Some("X'61',X'',1"), &Value::from(0)),
@@ -133,7 +116,7 @@ fn xa_rows_arrive_on_commit_and_never_on_rollback() {
     ]);
     await_equal(&cluster);
     let done = |status: &Value| status["prepared"].is_null() && status["caught_up"] == true;
-    let status = await_job(&cluster, "nothing is prepared", done);
+    let status = cluster.await_progress("nothing is prepared", done);
     let executed = cluster.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
     assert_eq!(
         status["position"]["applied"],
@@ -199,7 +182,7 @@ fn prepared_transaction_survives_source_and_peer_restarts() {
     }
     cluster.peers.await_members(2);
     cluster.submit();
-    await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    cluster.await_progress("the job is streaming", |status| status["state"] == "streaming");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three'), (4, 'four')"]);
     let hold = |cluster: &TestCluster, round: u32| {
         prepare(
@@ -213,12 +196,12 @@ fn prepared_transaction_survives_source_and_peer_restarts() {
             &[&format!("INSERT INTO {{}}.t VALUES ({}, 'rolled back')", 50 + round)],
         );
         pass(cluster, 100 + round);
-        await_job(cluster, "two are prepared", |status| status["prepared"]["transactions"] == 2);
+        cluster.await_progress("two are prepared", |status| status["prepared"]["transactions"] == 2);
     };
     let end = |cluster: &TestCluster, round: u32| {
         cluster.on_source(&[&format!("XA COMMIT 'c{round}'"), &format!("XA ROLLBACK 'r{round}'")]);
         await_equal(cluster);
-        await_job(cluster, "nothing is prepared", |status| status["prepared"].is_null());
+        cluster.await_progress("nothing is prepared", |status| status["prepared"].is_null());
     };
 
     hold(&cluster, 0);
@@ -231,13 +214,11 @@ fn prepared_transaction_survives_source_and_peer_restarts() {
         let name = cluster.await_task_peer(task);
         cluster.peers.peer_mut(&name).kill();
         let is_other = |status: &Value| status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str();
-        await_job(&cluster, "the other peer has the sink", is_other);
+        cluster.await_progress("the other peer has the sink", is_other);
         let seed = cluster.peers.any().run_field("peer");
         cluster.peers.peer_mut(&name).restart(Some(&seed));
         if round == 1 {
-            await_job(&cluster, "they are prepared still", |status| {
-                status["prepared"]["transactions"] == 2
-            });
+            cluster.await_progress("they are prepared still", |status| status["prepared"]["transactions"] == 2);
         }
         end(&cluster, round);
     }
@@ -273,7 +254,7 @@ fn transactions_prepared_before_the_job_starts_arrive_on_commit() {
     for (name, start, table) in [("xasnapshot", "snapshot", "t"), ("xanow", "now", "u")] {
         (cluster.job.name, cluster.job.start) = (name.into(), start);
         cluster.submit_tables(&[table]);
-        await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+        cluster.await_progress("the job is streaming", |status| status["state"] == "streaming");
     }
     prepare(&cluster, "'beside'", &["INSERT INTO {}.t VALUES (4, 'xa')"]);
     pass(&cluster, 100);
@@ -302,7 +283,7 @@ fn peer2063_job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
             .as_str()
             .is_some_and(|reason| reason.contains("X'6f6c64',X'',1"))
     };
-    await_job(&cluster, "the job says what it waits for", names_it);
+    cluster.await_progress("the job says what it waits for", names_it);
     PrintedFix::await_for(&cluster, "PEER2063")
         .follow("its XID: X'6f6c64',X'',1", || commit(&cluster, "'old'"))
         .recover(&cluster);
@@ -329,7 +310,7 @@ fn added_table_receives_previously_prepared_rows() {
     prepare(&cluster, "'never'", &["INSERT INTO {}.u VALUES (3, 'never')"]);
     cluster.peers.restart_all();
     pass(&cluster, 100);
-    until("the table is copied", LIMIT, || {
+    until("the table is copied", || {
         (cluster.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND table_name = 'u'")
             == 1
             && rows(&cluster, "u", "1") == 1)
@@ -371,30 +352,30 @@ fn copy_is_exact_under_concurrent_xa_transactions() {
     cluster.peers.add("one", "dc1", &[]);
     cluster.on_source(&["SET SESSION cte_max_recursion_depth = 100000; INSERT INTO {}.t \
          WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n WHERE i < 40000) SELECT i * 10, REPEAT('v', 200) FROM n"]);
-    let stop = AtomicBool::new(false);
+    let stop = CancellationToken::new();
     std::thread::scope(|scope| {
+        let _stopping = stop.clone().drop_guard();
         for writer in 0..4u32 {
             let (cluster, stop) = (&cluster, &stop);
             scope.spawn(move || cluster.runtime.block_on(write_xa(cluster, writer, stop)));
         }
-        std::thread::sleep(Duration::from_millis(300));
+        let writers = cluster.expand("SELECT COUNT(DISTINCT id % 5) FROM {}.t WHERE v LIKE 'added %'");
+        until("every writer has committed", || {
+            (cluster.runtime.block_on(cluster.source.number(&writers)) == 4).then_some(())
+        });
         cluster.submit();
-        let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
-        }));
-        stop.store(true, Ordering::Relaxed);
-        done.unwrap();
+        cluster.await_progress("the job is streaming", |status| status["state"] == "streaming");
     });
     await_equal(&cluster);
 }
 
 /// XA transactions over the whole table, one after the other, some of them rolled back, each ended by another session.
-async fn write_xa(cluster: &TestCluster, writer: u32, stop: &AtomicBool) {
+async fn write_xa(cluster: &TestCluster, writer: u32, stop: &CancellationToken) {
     let mut first = servers().source.conn().await;
     let mut second = servers().source.conn().await;
     let table = cluster.expand("{}.t");
     let mut number = writer * 7919;
-    while !stop.load(Ordering::Relaxed) {
+    while !stop.is_cancelled() {
         support::traffic::pace().await;
         number = number.wrapping_add(104_729);
         let (id, xid) = (number % 40_000 * 10, format!("'w{writer}','{number}'"));
@@ -451,13 +432,11 @@ fn xa_transaction_larger_than_memory_survives_crashes() {
     pass(&cluster, 1);
     cluster.peers.restart_all();
     pass(&cluster, 2);
-    await_job(&cluster, "it is prepared still", |status| {
-        status["prepared"]["transactions"] == 1
-    });
+    cluster.await_progress("it is prepared still", |status| status["prepared"]["transactions"] == 1);
     assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 2);
     commit(&cluster, "'large'");
     let all = |wanted: u64| {
-        until("all rows at once", LIMIT, || {
+        until("all rows at once", || {
             let found = cluster.target_number("SELECT COUNT(*) FROM {}.t");
             assert!(found == wanted || found == wanted - 1_900, "{found} rows are visible");
             (found == wanted).then_some(())

@@ -1,13 +1,11 @@
 //! One `peer resync` ends a stop, whatever the source has done since.
 
-use std::time::Duration;
-
 use super::{await_up_to_date, resync};
 use crate::support::builder::ClusterBuilder;
 use crate::support::cluster::TestCluster;
+use crate::support::compare::schema_difference;
 use crate::support::servers::{self, servers};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const ARCHIVE: &str = "on_delete = \"skip\"\n";
 /// Needs a private source, because it stops every job that reads the server.
 const STATEMENT_FORMAT: &[&str] = &["SET binlog_format = STATEMENT", "INSERT INTO {}.t VALUES (5, 's')"];
@@ -46,7 +44,8 @@ fn p14_conflict_ends_although_tables_were_created_renamed_and_dropped() {
         "INSERT INTO {}.unlogged VALUES (3, 'd')",
     ]);
     resync(&cluster, &cluster.job.name, &[]);
-    cluster.await_same_schema(Duration::ZERO);
+    let difference = schema_difference(&cluster.source, &servers().target, &cluster.schema.base);
+    assert_eq!(cluster.runtime.block_on(difference), None);
 }
 
 #[test]
@@ -58,7 +57,7 @@ fn p14_request_for_a_new_table_does_not_disable_the_advice() {
     cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.fresh"), "--yes"]);
     cluster.run_suggested_commands();
     await_up_to_date(&cluster, &cluster.job.name);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -151,7 +150,7 @@ fn p14_archive_keeps_its_backlog_after_a_schema_change_to_a_lost_table() {
     });
     cluster.run_suggested_commands();
     await_up_to_date(&cluster, &cluster.job.name);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]

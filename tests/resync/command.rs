@@ -1,7 +1,6 @@
 //! What `peer resync` prints: its answer, `--wait` and `--dry-run`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -132,10 +131,7 @@ fn dry_run_prints_a_few_rows_and_exports_all() {
     std::fs::remove_file(&path).unwrap();
     let arguments = [&["resync", &cluster.job.name], &options[..]].concat();
     let mut export = cluster.peers.any().command(&arguments).spawn().unwrap();
-    until("the export has begun", Duration::from_secs(30), || {
-        folder.path().read_dir().unwrap().next()
-    })
-    .unwrap();
+    until("the export has begun", || folder.path().read_dir().unwrap().next()).unwrap();
     export.kill().unwrap();
     export.wait().unwrap();
     if let Ok(text) = std::fs::read_to_string(&path) {

@@ -10,8 +10,6 @@ use crate::support::cluster::TestCluster;
 use crate::support::random::Random;
 use crate::support::servers::{Server, servers};
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 #[test]
 #[ignore = "needs MySQL"]
 fn only_differing_rows_are_sent_and_written() {
@@ -115,7 +113,7 @@ fn cascades_during_a_resync_reach_all_children() {
     cluster.job_command("resume");
     await_up_to_date(&cluster, &cluster.job.name);
     cluster.await_caught_up(&["t", "child"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -155,5 +153,5 @@ fn exchanged_values_of_a_functional_unique_key_are_repaired() {
     cluster.on_target(&["DELETE FROM {}.t", "INSERT INTO {}.t VALUES (1, 'b'), (2, 'a')"]);
     resync(&cluster, &cluster.job.name, &[]);
     cluster.await_rows(servers().target, "1a,2b");
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }

@@ -1,12 +1,8 @@
 //! `peer resync` lets a failed job continue, whatever has stopped it.
 
-use std::time::Duration;
-
 use super::{counts, resync};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -45,7 +41,7 @@ fn job_continues_after_its_source_was_reset() {
     assert_eq!(counts(&status, "t"), [1, 1, 0]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (4, 'd', 4)"]);
     cluster.await_caught_up(&["t"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -94,7 +90,7 @@ fn dropped_table_and_unlogged_column_are_restored() {
     cluster.await_state("failed");
     resync(&cluster, job, &[]);
     cluster.await_caught_up(&["t"]);
-    cluster.await_same_schema(LIMIT);
+    cluster.await_same_schema();
 }
 
 #[test]

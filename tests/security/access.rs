@@ -6,13 +6,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use crate::support::cluster::TestCluster;
 use crate::support::job::JobFile;
 use crate::support::peers::{PeerGroup, TestPeer, peer_command};
 use crate::support::servers::servers;
-use crate::support::wait::until;
+use crate::support::wait::{deadline, until};
 
 fn text(output: &Output) -> String {
     format!(
@@ -39,7 +38,7 @@ fn tokens_and_audit_are_cluster_wide_and_remote_access_uses_tls() {
     let far = peers.peer("bj-1").run_field("http").replace("0.0.0.0", "https://127.0.0.1");
     let near = peers.peer("sh-1");
     let near_http = near.run_field("http");
-    until("both peers know each other", Duration::from_secs(15), || {
+    until("both peers know each other", || {
         let members = near.json(&["members"]).ok()?;
         (members["members"].as_array()?.len() == 2).then_some(())
     });
@@ -100,7 +99,7 @@ fn tokens_and_audit_are_cluster_wide_and_remote_access_uses_tls() {
     );
 
     // A peer that is down has not heard of a removal. Whoever removes a token is told.
-    until("bj-1 is taken for dead", Duration::from_secs(15), || {
+    until("bj-1 is taken for dead", || {
         let members = near.json(&["members"]).ok()?;
         let gone = members["members"]
             .as_array()?
@@ -231,7 +230,7 @@ fn removed_token_cannot_complete_a_request() {
     let token = new_token(peer, "stolen", "admin", "*");
     let body = r#"{"name":"back","role":"admin"}"#;
     let mut stream = TcpStream::connect(&http).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(deadline())).unwrap();
     let head = format!(
         "POST /v1/tokens HTTP/1.1\r\nHost: {http}\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n",

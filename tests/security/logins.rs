@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use itertools::Itertools;
 use nix::unistd::{User, geteuid};
@@ -85,7 +84,7 @@ impl Owner {
 
     fn await_streamed_row(&self, id: u32) {
         self.cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'b')")]);
-        self.cluster.await_equal(Duration::from_secs(90));
+        self.cluster.await_equal();
     }
 
     fn create_administrator(&self, server: Server, account: &str, identified: &str) {

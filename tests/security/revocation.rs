@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use peer::transport::config::EndpointConfig;
 use peer::transport::endpoint::Endpoint;
@@ -84,7 +83,7 @@ async fn p8_revocation_removes_the_tokens_that_the_key_introduced() {
     thief.request(address(&peers, "two"), &planted).await.unwrap();
 
     // `one` gets the token only from `two`, and the thief uses it there to create another one.
-    until("the token has been relayed", Duration::from_secs(20), || {
+    until("the token has been relayed", || {
         with_token(peers.peer("one"), "peer_2", &["jobs"]).ok()
     });
     let derived = add(with_token(
@@ -106,9 +105,7 @@ async fn p8_revocation_removes_the_tokens_that_the_key_introduced() {
     assert_eq!(answer["removed_tokens"], json!(["backup", "derived"]));
     block_in_place(|| peers.restart_all());
     for peer in ["one", "two"].map(|name| peers.peer(name)) {
-        until("the peer accepts tokens again", Duration::from_secs(20), || {
-            with_token(peer, &honest, &["jobs"]).ok()
-        });
+        until("the peer accepts tokens again", || with_token(peer, &honest, &["jobs"]).ok());
         assert_shut_out(peer);
         assert_eq!(peer.json(&["token", "list"]).unwrap()["tokens"].as_array().unwrap().len(), 1);
     }
@@ -144,7 +141,7 @@ async fn p8_hostile_member_can_neither_block_nor_undo_revocations() {
         let flood = (0..400).map(|number| (hex256(format!("{prefix}{number}").as_bytes())[..32].to_owned(), entry(number)));
         share(Value::Object(flood.collect())).await;
     }
-    until("the flood has been relayed", Duration::from_secs(20), || {
+    until("the flood has been relayed", || {
         (revoked_names(peers.peer("one")).len() > 200).then_some(())
     });
 
@@ -183,7 +180,7 @@ async fn p8_revoked_key_is_refused_everywhere_even_after_restarts() {
 
     block_in_place(|| peers.restart_all());
     assert_refused(&thief, address(&peers, "one")).await;
-    until("the peer that was down has learnt of it", Duration::from_secs(20), || {
+    until("the peer that was down has learnt of it", || {
         (peers.peer("absent").json(&["members"]).ok()?["revoked"] == json!(["lost"])).then_some(())
     });
     assert_refused(&thief, address(&peers, "absent")).await;
@@ -211,7 +208,7 @@ fn revoked_peer_exits_and_its_job_moves() {
     assert_eq!(cluster.peers.peer_mut("one").await_exit().code(), Some(1));
     assert!(cluster.peers.peer("one").log().contains("PEER1210"));
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,7 +273,7 @@ async fn tokens_can_be_added_after_a_revoked_key_filled_the_table_with_removed_o
 
     peers.peer("one").json(&["node", "revoke", "lost", "--force"]).unwrap();
     for name in ["one", "two"] {
-        until("the revocation has arrived", Duration::from_secs(20), || {
+        until("the revocation has arrived", || {
             revoked_names(peers.peer(name)).contains(&"lost".to_owned()).then_some(())
         });
         peers.peer(name).json(&["token", "add", name, "--role", "viewer"]).unwrap();

@@ -47,10 +47,7 @@ fn p8_packet_capture_contains_no_plaintext_rows() {
     cluster.job.source_site = Some("shanghai");
     cluster.job.sink_site = Some("beijing");
     cluster.job.extra = "[link]\ncompression = \"none\"\n".into();
-    let done = cluster
-        .peers
-        .any()
-        .cli(&["submit", &cluster.file(), "--wait", "--timeout", "30s"]);
+    let done = cluster.peers.any().cli(&["submit", &cluster.file(), "--wait"]);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     cluster.on_source(&[&insert(1000)]);
     cluster.await_caught_up(&["t"]);
@@ -359,10 +356,7 @@ fn submit_with_false_options(cluster: &TestCluster, evil: &str) -> String {
     let relay_port = format!("port = {}\n", relay.port);
     let file =
         cluster.rewritten_file(|text| accounts::with_login(text, accounts::SOURCE, login).replacen(&source_port, &relay_port, 1));
-    let output = cluster
-        .peers
-        .any()
-        .cli(&["submit", &file, "--no-check", "--wait", "--timeout", "30s"]);
+    let output = cluster.peers.any().cli(&["submit", &file, "--no-check", "--wait"]);
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 

@@ -21,8 +21,6 @@ use crate::support::servers::servers;
 use crate::support::wait::until;
 use crate::support::{accounts, guard};
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 fn typed<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
@@ -185,7 +183,7 @@ fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
         let file = guard::folder().join(format!("{name}.toml"));
         std::fs::write(&file, text.replace("name = \"turned\"", &format!("name = \"{name}\""))).unwrap();
         cluster.cli(&["submit", file.to_str().unwrap(), "--no-check"]);
-        until(name, LIMIT, || {
+        until(name, || {
             cluster
                 .peers
                 .peer("sh")

@@ -1,7 +1,6 @@
 //! P18: neither a writer on the target, nor a hostile member, nor an operator can make the source's site send more.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use peer::config::job::parse_job;
@@ -16,7 +15,6 @@ use peer_replication::verify::RowsRequest;
 use peer_replication::wire::{DATA, Json, decode_batch};
 use peer_schema::table::TableSchema;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::accounts::{self, PASSWORD, SOURCE};
@@ -24,9 +22,8 @@ use crate::support::builder::ClusterBuilder;
 use crate::support::cluster::TestCluster;
 use crate::support::peers::peer_command;
 use crate::support::servers::{LOG_COLUMN_NAMES, servers};
-use crate::support::wait::until;
+use crate::support::wait::{until, until_ready};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const MARKER: &str = "P18MARKER";
 /// Occurs in the values that may be sent.
 const CONTROL: &str = "P18CONTROL";
@@ -62,7 +59,7 @@ fn pause(cluster: &TestCluster) {
 
 fn await_masked_rows(cluster: &TestCluster, count: u64) {
     let sql = format!("SELECT COUNT(*) FROM {{}}.t WHERE note = '{CONTROL}' AND email = '*********R'");
-    until("masked rows", LIMIT, || (cluster.target_number(&sql) == count).then_some(()));
+    until("masked rows", || (cluster.target_number(&sql) == count).then_some(()));
 }
 
 fn stored_table(cluster: &TestCluster) -> TableSchema {
@@ -249,7 +246,7 @@ impl Intruder {
                 }
             }
         };
-        timeout(LIMIT, receiving).await.expect("a row or an error")
+        until_ready("a row or an error", receiving).await
     }
 
     /// Asks for all rows of a table, and returns the response as text.
@@ -391,7 +388,7 @@ fn peer1128_new_limits_stop_a_running_job_until_they_allow_it() {
     cluster.job.extra = cluster.expand(&PLAIN.replace("\"t\"", "\"other\""));
     limit_secret(&cluster, "one");
     let mut rows = 1;
-    until("the new limits apply", LIMIT, || {
+    until("the new limits apply", || {
         rows += 1;
         insert(&cluster, rows);
         (cluster.status()["state"] == "failed").then_some(())

@@ -11,6 +11,7 @@ use krafka::consumer::{AutoOffsetReset, IsolationLevel};
 use peer_kafka::client::{ClientSettings, KafkaClient};
 use serde_json::Value;
 
+use super::wait::until_ready;
 use crate::support::guard;
 
 #[derive(Clone)]
@@ -131,8 +132,8 @@ impl Broker {
         };
         let mut records = Vec::new();
         for partition in (0..).take(described.partitions.len()) {
-            let reading = tokio::time::timeout(Duration::from_secs(120), read_partition(&kafka, topic, partition));
-            records.extend(reading.await.expect("the partition is read to its end").unwrap());
+            let reading = until_ready("the partition is read to its end", read_partition(&kafka, topic, partition));
+            records.extend(reading.await.unwrap());
         }
         records
     }

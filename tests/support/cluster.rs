@@ -1,7 +1,7 @@
 //! One job between the two servers with real peers, for scenario tests: submit, inject a fault, check, repair.
 
+use std::fmt::{Debug, Display};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -11,14 +11,14 @@ use tokio::runtime::{Handle, Runtime};
 use super::accounts;
 use super::broker::Broker;
 use super::builder::ClusterBuilder;
-use super::compare::{assert_equal, difference, schema_difference};
+use super::compare::{assert_equal, difference};
 use super::guard;
 use super::job::JobFile;
 use super::peers::{PeerGroup, TestPeer};
 use super::relay::Relay;
 use super::schema::TestSchema;
 use super::servers::{Server, servers};
-use super::wait::{has_applied, until};
+use super::wait::{Pending, deadline, has_applied, until};
 
 /// Returns a number that is unique within this process.
 pub(super) fn next_id() -> u32 {
@@ -86,7 +86,7 @@ impl TestCluster {
         self.cli(&["submit", &self.write_job(&job, &[&name])]);
         self.await_job_state(&name, "streaming");
         self.on_source(&[&format!("INSERT INTO {{}}.{name} VALUES (1)")]);
-        until("the control job has streamed a row", Duration::from_secs(30), || {
+        until("the control job has streamed a row", || {
             (self.target_number(&format!("SELECT COUNT(*) FROM {{}}.{name}")) == 1).then_some(())
         });
     }
@@ -125,8 +125,9 @@ impl TestCluster {
             ],
         );
         let wait = format!(
-            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 60)",
-            self.runtime.block_on(primary.executed())
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', {})",
+            self.runtime.block_on(primary.executed()),
+            deadline().as_secs()
         );
         assert_eq!(self.runtime.block_on(replica.number(&wait)), 0, "the replica catches up");
     }
@@ -136,7 +137,7 @@ impl TestCluster {
         self.on_source(&["FLUSH BINARY LOGS"]);
         let (last, _) = self.runtime.block_on(self.source.log_end());
         // A file is kept until the server has noticed that its reader has moved on or is gone.
-        until("the log is purged", Duration::from_secs(60), || {
+        until("the log is purged", || {
             self.on_source(&[&format!("PURGE BINARY LOGS TO '{last}'")]);
             let first = self.runtime.block_on(async {
                 let row: Option<mysql_async::Row> = self.source.conn().await.query_first("SHOW BINARY LOGS").await.ok()?;
@@ -321,16 +322,15 @@ impl TestCluster {
         Self::await_job(peer, &self.job.name, what, wanted)
     }
 
-    pub fn await_job(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let mut last = Value::Null;
-        let waiting = std::panic::AssertUnwindSafe(|| {
-            // A second or two on a quiet machine; ten clusters may start at once on a busy one.
-            until(what, Duration::from_secs(60), || {
-                last = peer.status(job).ok()?;
-                wanted(&last).then(|| last.clone())
-            })
-        });
-        std::panic::catch_unwind(waiting).unwrap_or_else(|_| panic!("{what}; last status: {last:#}"))
+    pub fn await_job(peer: &TestPeer, job: &str, what: &str, mut wanted: impl FnMut(&Value) -> bool) -> Value {
+        until(what, || {
+            let status = peer.status(job).map_err(Pending::seen)?;
+            if wanted(&status) {
+                Ok(status)
+            } else {
+                Err(Pending::job(&status))
+            }
+        })
     }
 
     pub fn await_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
@@ -340,7 +340,7 @@ impl TestCluster {
     /// Like `await_status`, but panics as soon as the job fails.
     pub fn await_progress(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         self.await_status(what, |status| {
-            assert_ne!(status["state"], "failed");
+            assert_ne!(status["state"], "failed", "{what}: {status:#}");
             wanted(status)
         })
     }
@@ -373,15 +373,34 @@ impl TestCluster {
     /// Waits until table `t` of a server has these rows, `1a,2b` for (1, 'a') and (2, 'b').
     pub fn await_rows(&self, server: Server, expected: &str) {
         let rows = "SELECT IFNULL(GROUP_CONCAT(CONCAT(id, v) ORDER BY id), '') FROM {}.t";
-        let mut last = String::new();
-        let waiting = std::panic::AssertUnwindSafe(|| {
-            until("the rows are there", Duration::from_secs(20), || {
-                last = self.text(&server, rows);
-                (last == expected).then_some(())
-            });
+        until(&format!("the rows are {expected}"), || {
+            self.expect_equal(&self.text(&server, rows).as_str(), &expected)
         });
-        let waited = std::panic::catch_unwind(waiting);
-        assert!(waited.is_ok(), "expected {expected}, found {last}");
+    }
+
+    /// Adds the job's progress to what a condition has seen.
+    pub fn pending(&self, seen: impl Display) -> Pending {
+        let running = self.peers.members.iter().find(|peer| peer.is_running());
+        let status = running.and_then(|peer| peer.status_if_prompt(&self.job.name));
+        Pending::seen(seen).and(Pending::job(&status.unwrap_or_default()))
+    }
+
+    /// A condition for `until` that holds when the two values are equal.
+    pub fn expect_equal<T: PartialEq + Debug>(&self, found: &T, expected: &T) -> Result<(), Pending> {
+        if found == expected {
+            return Ok(());
+        }
+        Err(self.pending(format!("found: {found:?}\nexpected: {expected:?}")))
+    }
+
+    /// Waits until `find_difference` finds none.
+    pub fn await_no_difference(&self, mut find_difference: impl AsyncFnMut() -> Option<String>) {
+        until("the source and the target are equal", || {
+            match self.runtime.block_on(find_difference()) {
+                None => Ok(()),
+                Some(difference) => Err(self.pending(difference)),
+            }
+        });
     }
 
     /// What differs in a table.
@@ -390,36 +409,23 @@ impl TestCluster {
     }
 
     /// Waits until the schema has the same tables, definitions and rows on both sides.
-    pub fn await_same_schema(&self, limit: Duration) {
-        let start = std::time::Instant::now();
-        loop {
-            let found = schema_difference(&self.source, &servers().target, &self.schema.base);
-            let Some(difference) = self.runtime.block_on(found) else {
-                return;
-            };
-            assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", self.status());
-            std::thread::sleep(Duration::from_millis(200));
-        }
+    pub fn await_same_schema(&self) {
+        self.await_site_equal(&servers().target);
     }
 
     /// Waits until every table is equal on both sides.
-    pub fn await_equal(&self, limit: Duration) {
+    pub fn await_equal(&self) {
         assert!(!self.tables.is_empty(), "the cluster was built without tables to compare");
-        let start = std::time::Instant::now();
         for table in &self.tables {
-            loop {
-                let (source, target) = (&self.source, &servers().target);
-                let found = self.runtime.block_on(difference(source, target, &self.schema.base, table));
-                let Some(difference) = found else { break };
-                let statuses = || {
-                    self.peers
-                        .any()
-                        .status(&self.job.name)
-                        .unwrap_or_else(|_| self.cli(&["jobs"]))
-                };
-                assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", statuses());
-                std::thread::sleep(Duration::from_millis(200));
-            }
+            self.await_no_difference(async || self.difference(table).await);
+        }
+    }
+
+    /// Asserts that every table is equal on both sides already.
+    pub fn assert_equal(&self) {
+        assert!(!self.tables.is_empty(), "the cluster was built without tables to compare");
+        for table in &self.tables {
+            assert_eq!(self.runtime.block_on(self.difference(table)), None);
         }
     }
 }

@@ -27,6 +27,7 @@ use super::job::JobFile;
 use super::schema::TestSchema;
 use super::servers::{Server, servers};
 use super::target::with_connector;
+use super::wait::until_ready;
 
 pub const TABLE: SchemaId = SchemaId(0);
 const BYTES_MAX: u64 = 64 << 20;
@@ -296,8 +297,9 @@ impl CopyFixture {
         let end = binlog_end(&mut session).await.expect("a position");
         session.close().await;
         while !self.interleaver.is_at_boundary() || !is_at_or_after(self.interleaver.position(), &end) {
-            let event = tokio::time::timeout(Duration::from_secs(20), self.reader.next());
-            let event = event.await.expect("the stream moves").expect("the stream lives");
+            let event = until_ready("the stream moves", self.reader.next())
+                .await
+                .expect("the stream lives");
             // Other tests write XA transactions to the same server: of this table they have no rows.
             if matches!(event, ReaderEvent::Held { .. } | ReaderEvent::Release { .. }) {
                 continue;

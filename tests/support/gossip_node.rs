@@ -22,6 +22,8 @@ use peer_replication::ids::NodeId;
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
+use super::wait::{deadline, until_async};
+
 /// The network of one test: its cluster key, and who can reach whom.
 pub struct Network {
     key: ClusterKey,
@@ -120,13 +122,7 @@ impl Network {
 }
 
 async fn bind(address: SocketAddr) -> UdpSocket {
-    for _ in 0..500 {
-        match UdpSocket::bind(address).await {
-            Ok(socket) => return socket,
-            Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
-        }
-    }
-    panic!("{address} is not free after 5 s");
+    until_async(&format!("{address} is free"), async || UdpSocket::bind(address).await.ok()).await
 }
 
 /// Passes packets to and from one peer, as long as both ends are on one side.
@@ -194,22 +190,17 @@ impl Node {
     }
 
     /// Waits until the roster is as wanted.
-    pub async fn until(&self, what: &str, within: Duration, is_wanted: impl Fn(&[Member]) -> bool) {
+    pub async fn until(&self, what: &str, is_wanted: impl Fn(&[Member]) -> bool) {
         let mut roster = self.membership.roster();
         let wanted = roster.wait_for(|roster| is_wanted(roster));
-        let is_in_time = tokio::time::timeout(within, wanted).await.is_ok();
-        assert!(
-            is_in_time,
-            "{} does not see {what} after {within:?}: {:?}",
-            self.name,
-            self.states()
-        );
+        let is_in_time = tokio::time::timeout(deadline(), wanted).await.is_ok();
+        assert!(is_in_time, "{} does not see {what}: {:?}", self.name, self.states());
     }
 
     /// Waits until it sees exactly so many peers, all alive.
-    pub async fn until_alive(&self, count: usize, within: Duration) {
+    pub async fn until_alive(&self, count: usize) {
         let is_wanted =
             |roster: &[Member]| roster.len() == count && roster.iter().all(|member| member.state == MemberState::Alive);
-        self.until(&format!("{count} peers alive"), within, is_wanted).await;
+        self.until(&format!("{count} peers alive"), is_wanted).await;
     }
 }

@@ -1,7 +1,6 @@
 //! The methods of `TestCluster` for a job that writes to Kafka.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
@@ -13,8 +12,6 @@ use crate::support::cluster::TestCluster;
 use crate::support::job::JobFile;
 use crate::support::wait::until;
 use crate::support::{accounts, guard};
-
-pub const LIMIT: Duration = Duration::from_secs(30);
 
 impl TestCluster {
     pub fn broker(&self) -> &Broker {
@@ -108,7 +105,7 @@ impl TestCluster {
         self.await_applied();
         // The broker makes a transaction visible a moment after it has confirmed the commit.
         let read = || Some(self.read_topic(&format!("{{}}.{{}}.{table}"))).filter(|records| records.len() >= count);
-        let records = until(&format!("{count} records of {table}"), LIMIT / 3, read);
+        let records = until(&format!("{count} records of {table}"), read);
         assert_eq!(records.len(), count, "{:#?}", &records[..records.len().min(20)]);
         records
     }
@@ -121,7 +118,7 @@ impl TestCluster {
             .runtime
             .block_on(async { self.source.conn().await.query(sql).await.unwrap() });
         let rows: BTreeMap<_, _> = rows.into_iter().collect();
-        until("the consumer has the source's rows", LIMIT / 3, || {
+        until("the consumer has the source's rows", || {
             (replay(&self.read_topic("{}.{}.t")) == rows).then_some(())
         });
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::servers::Server;
-use super::wait::until;
+use super::wait::{deadline, until};
 use super::{accounts, guard};
 
 /// Peers that share one key; the first one starts the cluster, the others join through it.
@@ -180,19 +180,15 @@ impl PeerGroup {
     /// Waits until each running peer sees `count` live members.
     pub fn await_members(&self, count: usize) {
         for peer in self.members.iter().filter(|peer| peer.is_running()) {
-            until(
-                &format!("{} sees {count} live members", peer.name),
-                Duration::from_secs(15),
-                || {
-                    let seen = peer.get("/v1/members").or_else(|| peer.json(&["members"]).ok())?;
-                    let live = seen["members"]
-                        .as_array()?
-                        .iter()
-                        .filter(|member| member["state"] == "alive")
-                        .count();
-                    (live == count).then_some(())
-                },
-            );
+            until(&format!("{} sees {count} live members", peer.name), || {
+                let seen = peer.get("/v1/members").or_else(|| peer.json(&["members"]).ok())?;
+                let live = seen["members"]
+                    .as_array()?
+                    .iter()
+                    .filter(|member| member["state"] == "alive")
+                    .count();
+                (live == count).then_some(())
+            });
         }
     }
 }
@@ -222,7 +218,7 @@ impl TestPeer {
         let name = self.name.clone();
         let log = self.log_file();
         let child = self.child.as_mut().expect("spawned");
-        until(&format!("{name} is ready"), Duration::from_secs(20), || {
+        until(&format!("{name} is ready"), || {
             if let Some(status) = child.try_wait().expect("wait") {
                 panic!("{name} ended with {status}: {}", fs::read_to_string(&log).unwrap_or_default());
             }
@@ -302,7 +298,7 @@ impl TestPeer {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let (child, (ended, end)) = (command.spawn().expect("the command starts"), std::sync::mpsc::channel());
         std::thread::spawn(move || ended.send(child.wait_with_output()));
-        let output = end.recv_timeout(Duration::from_secs(300));
+        let output = end.recv_timeout(deadline());
         output
             .unwrap_or_else(|_| panic!("`peer {}` does not end", args.join(" ")))
             .expect("the command runs")
@@ -342,10 +338,19 @@ impl TestPeer {
             .map_or_else(|| self.json(&["status", job]), Ok)
     }
 
+    /// The same for a caller who can do without the status, so that a frozen peer does not hold it up.
+    pub fn status_if_prompt(&self, job: &str) -> Option<Value> {
+        self.get_within(&format!("/v1/jobs/{job}"), Duration::from_secs(1))
+    }
+
     /// Asks the API through the peer's socket; `None` if it does not answer with success.
     fn get(&self, path: &str) -> Option<Value> {
+        self.get_within(path, Duration::from_secs(10))
+    }
+
+    fn get_within(&self, path: &str, limit: Duration) -> Option<Value> {
         let mut socket = UnixStream::connect(self.folder.join("data/peer.sock")).ok()?;
-        socket.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
+        socket.set_read_timeout(Some(limit)).ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).ok()?;
         let answer = std::io::read_to_string(socket).ok()?;
@@ -380,7 +385,7 @@ impl TestPeer {
     /// Waits for the end of a peer that was told to end.
     pub fn await_exit(&mut self) -> std::process::ExitStatus {
         let mut child = self.child.take().expect("running");
-        until(&format!("{} ends as it was told", self.name), Duration::from_secs(20), || {
+        until(&format!("{} ends as it was told", self.name), || {
             child.try_wait().expect("wait")
         })
     }

@@ -3,8 +3,6 @@
 //! Tests never query `information_schema.PROCESSLIST`: on MySQL 9.7, that fails whenever another test's statement contains an emoji
 //! or a binary string.
 
-use std::time::Duration;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_mysql::activity::Process;
@@ -46,7 +44,7 @@ impl Server {
             conn.query_drop(&b"DO '\xF0\x9F\x98\x80', _binary'\xFF', SLEEP(3600)"[..])
                 .await
         });
-        until_async("the statement runs", Duration::from_secs(20), || async {
+        until_async("the statement runs", || async {
             self.sessions(|process| process.id == id && process.state == "User sleep")
                 .await
                 .pop()

@@ -3,7 +3,6 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -97,9 +96,7 @@ impl TestReceiver {
 
     /// Waits for the first of them.
     pub fn await_message(&self, part: &str) -> String {
-        until(&format!("a message with {part}"), Duration::from_secs(20), || {
-            self.messages(part).into_iter().next()
-        })
+        until(&format!("a message with {part}"), || self.messages(part).into_iter().next())
     }
 }
 

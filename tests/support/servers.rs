@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
@@ -37,6 +36,14 @@ pub struct Servers {
 /// The flag that the source of a job with masks needs.
 pub const LOG_COLUMN_NAMES: &str = "--binlog-row-metadata=FULL";
 
+/// The flags of every server. On few cores, a thread that spins or hands its log to another thread only delays the thread that it waits
+/// for. The doublewrite buffer protects against a power failure, which no test causes.
+const FRUGAL_FLAGS: [&str; 3] = [
+    "--innodb-sync-spin-loops=0",
+    "--loose-innodb-log-writer-threads=OFF",
+    "--skip-innodb-doublewrite",
+];
+
 static SERVERS: OnceLock<Servers> = OnceLock::new();
 
 /// Makes `servers` return two private servers of these series, named `source` and `target`. It must come before that function's first call.
@@ -59,9 +66,15 @@ pub fn use_pair_with((source, flags): (&str, &[&str]), target: &str) {
 
 /// Returns the servers of this test's group in `.config/nextest.toml`, or those of `PEER_TEST_SOURCE` and `PEER_TEST_TARGET` (HOST:PORT).
 pub fn servers() -> &'static Servers {
-    SERVERS.get_or_init(|| Servers {
-        source: from_env("PEER_TEST_SOURCE").unwrap_or_else(|| shared(Role::Source)),
-        target: from_env("PEER_TEST_TARGET").unwrap_or_else(|| shared(Role::Target)),
+    SERVERS.get_or_init(|| {
+        std::thread::scope(|scope| {
+            let source = scope.spawn(|| from_env("PEER_TEST_SOURCE").unwrap_or_else(|| shared(Role::Source)));
+            let target = from_env("PEER_TEST_TARGET").unwrap_or_else(|| shared(Role::Target));
+            Servers {
+                source: source.join().expect("it starts"),
+                target,
+            }
+        })
     })
 }
 
@@ -70,10 +83,6 @@ fn shared(role: Role) -> Server {
         // A server reads its current binary log from the beginning whenever a stream starts.
         "--max-binlog-size=1M",
         "--max-connections=2000",
-        // On few cores, a thread that spins or hands its log to another thread only delays the thread that it waits for.
-        "--innodb-sync-spin-loops=0",
-        "--loose-innodb-log-writer-threads=OFF",
-        "--skip-innodb-doublewrite",
     ];
     let group = std::env::var("NEXTEST_TEST_GROUP").unwrap_or_default();
     let name = format!("mysql-{}-{}", group.trim_start_matches('@'), role.word());
@@ -171,8 +180,9 @@ fn launch(kind: &[&str], folder: &Path, flags: &[&str]) -> Server {
 
 fn launch_with(mut command: Command, folder: &Path, flags: &[&str]) -> Server {
     command.arg("start").arg(folder);
-    if !flags.is_empty() {
-        command.arg("--").args(flags);
+    // A restart without flags keeps the earlier ones.
+    if !flags.is_empty() || !folder.join("flags").exists() {
+        command.arg("--").args(FRUGAL_FLAGS).args(flags);
     }
     let output = command.output().expect("scripts/mysql runs");
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -351,11 +361,9 @@ impl Server {
             "SELECT COUNT(*) FROM mysql.general_log WHERE user_host NOT LIKE 'root%' \
              AND CONVERT(argument USING latin1) REGEXP '{pattern}'"
         );
-        until_async(
-            &format!("{count} statements match {pattern}"),
-            Duration::from_secs(20),
-            || async { (self.number(&sql).await >= count).then_some(()) },
-        )
+        until_async(&format!("{count} statements match {pattern}"), || async {
+            (self.number(&sql).await >= count).then_some(())
+        })
         .await;
     }
 

@@ -1,7 +1,6 @@
 //! A running sink flow with its surroundings in the hands of the test: the source is scripted and speaks the real protocol over a real link.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use peer::actors::sink::args::{SinkArgs, SinkEvent, SourcePeer};
 use peer::actors::sink::task as sink_task;
@@ -22,13 +21,10 @@ use peer_replication::stream::{Item, Progress};
 use peer_replication::wire::{BatchEncoder, DATA, Frame, Json, encode_batch};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::bind;
-
-/// Longest wait for something that should happen at once.
-pub const SOON: Duration = Duration::from_secs(20);
+use super::wait::until_ready;
 
 /// A sink flow, and the endpoint at which its source is expected.
 pub struct SinkHarness {
@@ -113,7 +109,7 @@ impl SinkHarness {
     /// The next stream to the source's peer.
     async fn incoming(&mut self) -> IncomingStream {
         let incoming = tokio::select! {
-            incoming = timeout(SOON, self.sources.recv()) => incoming.expect("a stream in time"),
+            incoming = until_ready("a stream", self.sources.recv()) => incoming,
             ended = &mut self.flow => panic!("the flow ended: {ended:?}"),
         };
         incoming.expect("an endpoint")
@@ -129,7 +125,7 @@ impl SinkHarness {
             incoming = self.incoming().await;
         }
         let mut stream = incoming.stream;
-        let subscribe: Subscribe = timeout(SOON, stream.recv()).await.expect("in time").expect("a subscription");
+        let subscribe: Subscribe = until_ready("a subscription", stream.recv()).await.expect("a subscription");
         let progress = Progress::clone(&subscribe.progress);
         Source {
             stream,
@@ -139,9 +135,8 @@ impl SinkHarness {
     }
 
     pub async fn until(&mut self, what: &str, is_so: impl FnMut(&SinkStatus) -> bool) -> SinkStatus {
-        let waited = timeout(SOON, self.status.wait_for(is_so)).await;
-        waited
-            .unwrap_or_else(|_| panic!("never: {what}"))
+        until_ready(what, self.status.wait_for(is_so))
+            .await
             .expect("the flow runs")
             .clone()
     }
@@ -152,17 +147,14 @@ impl SinkHarness {
     }
 
     /// How the flow ended, by itself or because it was stopped.
-    pub async fn ended(&mut self, within: Duration) -> Result<(), FlowError> {
-        timeout(within, &mut self.flow)
-            .await
-            .expect("ends in time")
-            .expect("no panic")
+    pub async fn ended(&mut self) -> Result<(), FlowError> {
+        until_ready("the flow ends", &mut self.flow).await.expect("no panic")
     }
 
-    /// Stops the flow, which must end well and soon.
+    /// Stops the flow, which must end without an error.
     pub async fn end(&mut self) {
         self.stop.cancel();
-        self.ended(Duration::from_secs(10)).await.expect("a clean stop");
+        self.ended().await.expect("a clean stop");
     }
 }
 

@@ -1,7 +1,5 @@
 //! The methods of `TestCluster` for jobs between several sites, in any direction. A site is an index into `servers`.
 
-use std::time::{Duration, Instant};
-
 use super::cluster::{TestCluster, next_id};
 use super::compare::schema_difference;
 use super::servers::Server;
@@ -104,18 +102,7 @@ impl TestCluster {
     }
 
     pub fn await_site_equal(&self, server: &Server) {
-        let start = Instant::now();
-        while let Some(difference) = self
-            .runtime
-            .block_on(schema_difference(&self.source, server, &self.schema.base))
-        {
-            assert!(
-                start.elapsed() < Duration::from_secs(90),
-                "{difference}\n{:#}",
-                self.cli(&["jobs"])
-            );
-            std::thread::sleep(Duration::from_millis(300));
-        }
+        self.await_no_difference(async || schema_difference(&self.source, server, &self.schema.base).await);
     }
 
     /// Settles, and returns how many rows each site has in a table.

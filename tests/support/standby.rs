@@ -2,7 +2,6 @@
 //! the accounts and secrets of `peer grants --apply`. Each peer has only the secret of its own site.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -12,7 +11,6 @@ use super::cluster::TestCluster;
 use super::servers::{self, Server};
 use super::wait::until;
 
-pub const LIMIT: Duration = Duration::from_secs(90);
 pub const OLD: usize = 0;
 pub const NEW: usize = 1;
 pub const PROMOTE: [&str; 3] = ["promote", "shop", "--yes"];
@@ -64,9 +62,7 @@ impl Standby {
         std::fs::write(&path, edit(std::fs::read_to_string(&path).unwrap())).unwrap();
         self.run(OLD, &[&["grants", file, "--apply=source"], grant_flags].concat());
         self.run(NEW, &[&["grants", file, "--apply=target"], grant_flags].concat());
-        until("both peers know of both secrets", LIMIT, || {
-            self.try_run(OLD, &["check", file]).ok()
-        });
+        until("both peers know of both secrets", || self.try_run(OLD, &["check", file]).ok());
     }
 
     /// Repairs the link after a promotion, and waits until a peer has reached the old source.
@@ -126,7 +122,7 @@ impl Standby {
     }
 
     pub fn await_text(&self, site: usize, sql: &str, expected: &str) {
-        until(&format!("{sql} returns {expected}"), LIMIT, || {
+        until(&format!("{sql} returns {expected}"), || {
             (self.sites.site_text(site, sql) == expected).then_some(())
         });
     }

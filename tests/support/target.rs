@@ -22,6 +22,7 @@ use peer_schema::table::{Column, ColumnKind, SchemaId, TableSchema};
 use super::job::job_spec;
 use super::schema::TestSchema;
 use super::servers::{Server, servers};
+use super::wait::until_async;
 
 pub const SOURCE_UUID: &str = "00000000-0000-0000-0000-000000000001";
 
@@ -281,13 +282,10 @@ pub async fn read_uncommitted(fixture: &TargetFixture, id: i32) -> Option<i32> {
 }
 
 pub async fn await_uncommitted_value(fixture: &TargetFixture, id: i32, value: i32) {
-    for _ in 0..400 {
-        if read_uncommitted(fixture, id).await == Some(value) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("row {id} did not become {value}");
+    until_async(&format!("row {id} becomes {value}"), async || {
+        (read_uncommitted(fixture, id).await == Some(value)).then_some(())
+    })
+    .await;
 }
 
 /// What the source did and how the row does not fit, `update (missing)`, and its key.

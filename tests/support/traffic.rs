@@ -75,7 +75,7 @@ impl Traffic {
     pub async fn await_new_row(&self) {
         let newest = format!("SELECT IFNULL(MAX(id), 0) FROM {}", self.table);
         let written = servers().source.number(&newest).await;
-        until_async("a new row arrives", Duration::from_secs(30), || async {
+        until_async("a new row arrives", || async {
             (servers().target.number(&newest).await > written).then_some(())
         })
         .await;

@@ -4,8 +4,6 @@ mod masks;
 mod shards;
 mod soft_deletes;
 
-use std::time::Duration;
-
 use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -43,19 +41,23 @@ fn target_rows(cluster: &TestCluster, sql: &str) -> Vec<String> {
 /// Waits until a query on the target returns these rows.
 fn await_target(cluster: &TestCluster, sql: &str, expected: &[impl AsRef<str>]) {
     let expected: Vec<String> = expected.iter().map(|row| row.as_ref().to_owned()).sorted().collect();
-    let mut found = None;
-    let waiting = std::panic::AssertUnwindSafe(|| {
-        until(sql, Duration::from_secs(60), || {
-            found = rows(cluster, &servers().target, sql);
-            (found.as_ref() == Some(&expected)).then_some(())
-        });
+    until(sql, || {
+        let found = rows(cluster, &servers().target, sql).ok_or_else(|| cluster.pending("the query fails"))?;
+        if found == expected {
+            return Ok(());
+        }
+        let missing = expected
+            .iter()
+            .filter(|row| found.binary_search(row).is_err())
+            .take(5)
+            .collect_vec();
+        let extra = found
+            .iter()
+            .filter(|row| expected.binary_search(row).is_err())
+            .take(5)
+            .collect_vec();
+        Err(cluster.pending(format!("missing {missing:?}, extra {extra:?}")))
     });
-    if std::panic::catch_unwind(waiting).is_err() {
-        let found = found.unwrap_or_default();
-        let missing = expected.iter().filter(|row| !found.contains(row)).take(5).collect_vec();
-        let extra = found.iter().filter(|row| !expected.contains(row)).take(5).collect_vec();
-        panic!("missing {missing:?}, extra {extra:?}\n{:#}", cluster.status());
-    }
 }
 
 /// Waits until the second query returns on the target what the first returns on the source now.

@@ -21,12 +21,14 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::support::control_clock::within;
 use crate::support::log::capture_log;
+use crate::support::wait::until_ready;
 
-/// Everything that must happen at once on loopback, with room for a busy machine.
-const SOON: Duration = Duration::from_secs(4);
+/// The time in which a stream must notice that its peer has restarted. The idle timeout would take 15 s.
+const RESET_WITHIN: Duration = Duration::from_secs(4);
 
-/// Longest time until an open fails, with room for a busy machine.
+/// The longest time until an open fails, on tokio's paused clock.
 const OPEN_FAILS_WITHIN: Duration = Duration::from_millis(5_500);
 
 fn loopback() -> SocketAddr {
@@ -56,13 +58,9 @@ async fn refused(from: EndpointConfig, to: EndpointConfig) -> TransportError {
     let (from, _from_incoming) = bind(from);
     let error = from.open(to.local_addr(), StreamKind::Control).await.expect_err("refused");
     // Streams are queued in order, so a stream that was wrongly accepted would come before this one.
-    let (_opened, first) = soon(pair(&to, &to, &mut incoming)).await;
+    let (_opened, first) = until_ready("a stream opens", pair(&to, &to, &mut incoming)).await;
     assert_eq!(&first.peer, to.node_id(), "the refused stream was accepted");
     error
-}
-
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(SOON, what).await.expect("happens soon")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +141,7 @@ async fn keys_are_trusted_across_one_rotation_but_not_two() {
     for (from, to) in [(&first, &second), (&second, &first), (&second, &third), (&third, &second)] {
         let (a, _a_incoming) = bind(config(from, "a"));
         let (b, mut b_incoming) = bind(config(to, "b"));
-        soon(pair(&a, &b, &mut b_incoming)).await;
+        until_ready("a stream opens", pair(&a, &b, &mut b_incoming)).await;
     }
     for (from, to) in [(&first, &third), (&third, &first)] {
         let error = refused(config(from, "a"), config(to, "b")).await;
@@ -165,7 +163,7 @@ async fn key_rotation_does_not_interrupt_a_stream() {
         asking.send(&Request::Ping).await.expect("sent");
         assert_eq!(answering.stream.recv::<Request>().await.expect("received"), Request::Ping);
         let (c, _c_incoming) = bind(config(key, "c"));
-        soon(pair(&c, &b, &mut b_incoming)).await;
+        until_ready("a stream opens", pair(&c, &b, &mut b_incoming)).await;
     }
     let (late, _late_incoming) = bind(config(&first, "late"));
     let error = late.open(b.local_addr(), StreamKind::Control).await.expect_err("refused");
@@ -228,9 +226,7 @@ async fn large_frame_arrives_intact() {
         assert_eq!(receiving.stream.recv_frame().await.expect("received"), Some(small.clone()));
         assert_eq!(receiving.stream.recv_frame().await.expect("in good order"), None);
     };
-    timeout(Duration::from_secs(30), async { tokio::join!(sent, received) })
-        .await
-        .expect("in time");
+    until_ready("all frames arrive", async { tokio::join!(sent, received) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -264,9 +260,7 @@ async fn send_and_receive_are_cancel_safe() {
             }
         }
     };
-    let (finished, received) = timeout(Duration::from_secs(30), async { tokio::join!(sent, received) })
-        .await
-        .expect("in time");
+    let (finished, received) = until_ready("all frames arrive", async { tokio::join!(sent, received) }).await;
     finished.expect("finished");
     let received = received.expect("no frame was damaged");
     // A send that was cut while an earlier frame was still leaving never queued its own.
@@ -309,7 +303,7 @@ async fn concurrent_streams_share_one_connection() {
     let (one, two, three) = tokio::join!(open(), open(), open());
     let streams = [one.expect("opened"), two.expect("opened"), three.expect("opened")];
     for _ in &streams {
-        soon(b_incoming.recv()).await.expect("accepted");
+        until_ready("a stream arrives", b_incoming.recv()).await.expect("accepted");
     }
     assert_eq!((a.connections(), b.connections()), (1, 1));
 }
@@ -317,10 +311,12 @@ async fn concurrent_streams_share_one_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn peer_opens_streams_to_itself() {
     let (a, mut a_incoming) = bind(config(&new_key(), "a"));
-    let (mut asking, mut answering) = soon(pair(&a, &a, &mut a_incoming)).await;
+    let (mut asking, mut answering) = until_ready("a stream opens", pair(&a, &a, &mut a_incoming)).await;
     asking.send(&Request::Ping).await.expect("sent");
     assert_eq!(
-        soon(answering.stream.recv::<Request>()).await.expect("received"),
+        until_ready("a message", answering.stream.recv::<Request>())
+            .await
+            .expect("received"),
         Request::Ping
     );
     assert_eq!(&answering.peer, a.node_id());
@@ -332,7 +328,7 @@ async fn both_sides_open_streams_at_the_same_moment() {
     let (a, mut a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
     let both = async { tokio::join!(pair(&a, &b, &mut b_incoming), pair(&b, &a, &mut a_incoming)) };
-    let ((mut from_a, _at_b), (_from_b, mut at_a)) = soon(both).await;
+    let ((mut from_a, _at_b), (_from_b, mut at_a)) = until_ready("a stream opens", both).await;
     from_a.finish().await.expect("finished");
     at_a.stream.send(&Response::Pong).await.expect("sent");
 }
@@ -369,7 +365,9 @@ async fn open_times_out_if_the_peer_accepts_no_streams() {
     };
     assert!(matches!(error, TransportError::TimedOut { .. }), "{error:?}");
     assert_eq!(held.len(), peer::transport::accept::WAITING_MAX);
-    soon(b_incoming.recv()).await.expect("the first is still there");
+    until_ready("a stream arrives", b_incoming.recv())
+        .await
+        .expect("the first is still there");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -381,7 +379,9 @@ async fn streams_end_and_reconnect_when_a_peer_restarts_on_its_port() {
     let (mut open, accepted) = pair(&a, &b, &mut b_incoming).await;
     b.shutdown().await;
     assert!(b_incoming.recv().await.is_none(), "a peer that left takes no streams");
-    let ended = soon(open.recv::<Response>()).await.expect_err("ended");
+    let ended = within(RESET_WITHIN, "the stream ends", open.recv::<Response>())
+        .await
+        .expect_err("ended");
     assert!(ended.is_connection_lost(), "{ended:?}");
     assert!(matches!(
         b.open(addr, StreamKind::Control).await,
@@ -393,8 +393,8 @@ async fn streams_end_and_reconnect_when_a_peer_restarts_on_its_port() {
         listen: addr,
         ..config(&key, "b")
     };
-    let (b, mut b_incoming) = soon(bind_again(again)).await;
-    soon(pair(&a, &b, &mut b_incoming)).await;
+    let (b, mut b_incoming) = until_ready("the port is free", bind_again(again)).await;
+    until_ready("a stream opens", pair(&a, &b, &mut b_incoming)).await;
 }
 
 /// The kernel frees the port when the last task of the former endpoint has ended.
@@ -481,9 +481,14 @@ async fn restarted_peer_resets_its_old_streams_immediately() {
     relay.to.send_replace(Some(back.local_addr()));
     // Any packet draws the reset; an acknowledgement may have done so before this one.
     let _ = former.send(&Request::Ping).await;
-    let ended = soon(former.recv::<Response>()).await.expect_err("ended");
+    let ended = within(RESET_WITHIN, "the stream ends", former.recv::<Response>())
+        .await
+        .expect_err("ended");
     assert!(ended.is_connection_lost(), "{ended:?}");
-    let (opened, accepted) = soon(async { tokio::join!(a.open(relay.addr, StreamKind::Control), back_incoming.recv()) }).await;
+    let (opened, accepted) = until_ready("a stream opens", async {
+        tokio::join!(a.open(relay.addr, StreamKind::Control), back_incoming.recv())
+    })
+    .await;
     opened.expect("opened again");
     accepted.expect("accepted");
 }
@@ -539,8 +544,11 @@ async fn corrupt_bytes_close_only_their_stream() {
         let (mut send, _recv) = connection.open_bi().await.expect("opened");
         send.write_all(&hello).await.expect("sent");
         send.write_all(&damage).await.expect("sent");
-        let mut accepted = soon(b_incoming.recv()).await.expect("accepted").stream;
-        let error = soon(accepted.recv_frame()).await.expect_err("refused");
+        let mut accepted = until_ready("a stream arrives", b_incoming.recv())
+            .await
+            .expect("accepted")
+            .stream;
+        let error = until_ready("a message", accepted.recv_frame()).await.expect_err("refused");
         assert_eq!(error.diagnostic().code, "PEER1208");
         let again = accepted.recv_frame().await.expect_err("stays refused");
         assert_eq!(again.to_string(), error.to_string());
@@ -565,7 +573,7 @@ async fn corrupt_bytes_close_only_their_stream() {
     let (mut send, _recv) = connection.open_bi().await.expect("opened");
     send.write_all(&[0xff; 64]).await.expect("sent");
     let (a, _a_incoming) = bind(config(&key, "a"));
-    let (_opened, accepted) = soon(pair(&a, &b, &mut b_incoming)).await;
+    let (_opened, accepted) = until_ready("a stream opens", pair(&a, &b, &mut b_incoming)).await;
     assert_eq!(accepted.addr, a.local_addr());
 }
 

@@ -20,10 +20,9 @@ use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, Transacti
 use peer_schema::row::{Change, Row};
 use peer_schema::table::SchemaId;
 use support::endpoint::wire;
-use support::wait::until_async;
+use support::wait::{until_async, until_ready};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::support;
@@ -165,10 +164,7 @@ impl Link {
 
     /// The next item, its credit given back.
     async fn apply(&mut self) -> Option<Item> {
-        let arrived = timeout(Duration::from_secs(20), self.arrived.recv())
-            .await
-            .expect("within 20 s")?
-            .into_item();
+        let arrived = until_ready("an item", self.arrived.recv()).await?.into_item();
         self.consumed.send_modify(|total| *total += arrived.credit);
         Some(arrived.item)
     }
@@ -290,11 +286,10 @@ async fn stalled_consumer_bounds_the_bytes_in_flight() {
         }
     });
     let is_half_full = link.sent.wait_for(|sent| sent.bytes_wire >= WINDOW / 2);
-    timeout(Duration::from_secs(60), is_half_full)
+    until_ready("the window is used", is_half_full)
         .await
-        .expect("the window is used")
         .expect("the sender runs");
-    until_async("the sender is blocked on credit", Duration::from_secs(20), || async {
+    until_async("the sender is blocked on credit", || async {
         ((link.credit_wait_ms)() >= 500).then_some(())
     })
     .await;
@@ -462,12 +457,10 @@ async fn p9_rate_limited_link_reports_lag_until_the_last_row() {
         }
     }
     assert!(heard > ROWS / 2, "only {heard} rows were waited for with a heartbeat");
-    let done = timeout(Duration::from_secs(5), async {
-        while link.meter.status().lag_ms != Some(0) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    done.await.expect("nothing is missing any more");
+    until_async("nothing is missing any more", async || {
+        link.meter.status().lag_ms.filter(|lag_ms| *lag_ms == 0)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -519,8 +512,8 @@ async fn source_learns_the_committed_position() {
         position: None,
     });
     link.consumed.send_modify(|_| {});
-    let durable = timeout(Duration::from_secs(2), link.durable.wait_for(|durable| durable.seq == 3)).await;
-    let durable = durable.expect("within 2 s").expect("the sender runs").clone();
+    let durable = until_ready("the position", link.durable.wait_for(|durable| durable.seq == 3)).await;
+    let durable = durable.expect("the sender runs").clone();
     assert_eq!(durable.executed, set.to_string());
 }
 
@@ -547,12 +540,12 @@ async fn window_grows_and_returns_its_budget_on_close() {
     });
     assert_eq!(left(&link), GROWTH);
     // The loop takes 50 ms and more: 64 KiB are 1.3 MB/s, which this link carries many times over.
-    let grown = timeout(Duration::from_secs(20), async {
+    let grown = until_ready("the window grows", async {
         while left(&link) == GROWTH {
             link.apply().await.expect("an item");
         }
     });
-    grown.await.expect("the window grows");
+    grown.await;
     link.stages.shutdown().await;
     assert_eq!(left(&link), GROWTH, "the stream is over");
     feeding.await.expect("the sender is gone");

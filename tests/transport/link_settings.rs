@@ -15,9 +15,9 @@ use peer_replication::wire::{DATA_PIECE, Frame};
 use support::emulated_link::{EmulatedLink, Line};
 use support::endpoint::bind;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::support;
+use crate::support::wait::until_ready;
 
 const CONFIG: &str = r#"
 [peer]
@@ -84,13 +84,14 @@ async fn each_link_uses_its_own_congestion_settings() {
     let mut tasks = JoinSet::new();
     let tokyo = carry((&source, &mut incoming), &key, &rates, "tokyo", &mut tasks).await;
     let beijing = carry((&source, &mut incoming), &key, &rates, "beijing", &mut tasks).await;
-    let carried = async {
+    // The other link is the control, so the polls must be frequent.
+    until_ready("the capped link carries its bytes", async {
         while beijing.load(Ordering::Relaxed) < ENOUGH_BYTES {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-    };
-    let is_in_time = timeout(Duration::from_secs(30), carried).await.is_ok();
+    })
+    .await;
     let (capped, cubic) = (beijing.load(Ordering::Relaxed), tokyo.load(Ordering::Relaxed));
-    assert!(is_in_time && cubic < capped / 2, "capped {capped} bytes, cubic {cubic} bytes");
+    assert!(cubic < capped / 2, "capped {capped} bytes, cubic {cubic} bytes");
     tasks.shutdown().await;
 }

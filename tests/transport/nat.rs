@@ -10,8 +10,8 @@ use peer::transport::links::Destination;
 use peer::transport::message::{Request, Response, StreamKind};
 use peer_replication::wire::{DATA_PIECE, Frame};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
+use crate::support::control_clock::within;
 use crate::support::emulated_link::{EmulatedLink, Line};
 use crate::support::endpoint::bind;
 
@@ -97,7 +97,7 @@ async fn requests_pass_while_rows_fill_the_same_connection() {
         }
     });
     for number in 0..20 {
-        let response = timeout(Duration::from_secs(10), hub.request(to.clone(), &Request::Ping)).await;
-        assert!(matches!(response, Ok(Ok(Response::Pong))), "request {number}: {response:?}");
+        let response = within(Duration::from_secs(10), "a request", hub.request(to.clone(), &Request::Ping)).await;
+        assert!(matches!(response, Ok(Response::Pong)), "request {number}: {response:?}");
     }
 }

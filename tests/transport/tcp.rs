@@ -22,9 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::support::endpoint::bind;
 use crate::support::firewall::Firewall;
 use crate::support::peers::{PeerGroup, unused_address};
-use crate::support::wait::{until, until_async};
-
-const LIMIT: Duration = Duration::from_secs(30);
+use crate::support::wait::{until, until_async, until_ready};
 
 /// An office that dials a hub, which is behind a firewall.
 struct Sites {
@@ -58,7 +56,7 @@ impl Sites {
 
     async fn await_path(&self, path: LinkPath) {
         let office = Destination::peer(self.office.node_id().clone(), self.office.local_addr());
-        until_async(&format!("both sides use {path:?}"), LIMIT, || async {
+        until_async(&format!("both sides use {path:?}"), || async {
             let paths = [self.office.path(self.firewall.front), self.hub.path(office.clone())];
             (paths == [Some(path); 2]).then_some(())
         })
@@ -97,7 +95,7 @@ async fn stream_survives_blocked_udp_a_closed_tunnel_and_the_return_to_udp() {
 
     sites.firewall.allow_udp(false);
     // In a peer, gossip opens the streams that reveal the silence.
-    until_async("a stream opens", LIMIT, || async {
+    until_async("a stream opens", || async {
         sites.office.open(front, StreamKind::Gossip).await.ok()
     })
     .await;
@@ -116,7 +114,7 @@ async fn stream_survives_blocked_udp_a_closed_tunnel_and_the_return_to_udp() {
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_that_give_up_early_still_get_a_tunnel() {
     let sites = Sites::start().await;
-    until_async("a stream opens", LIMIT, || async {
+    until_async("a stream opens", || async {
         let opening = sites.office.open(sites.firewall.front, StreamKind::Control);
         timeout(Duration::from_millis(700), opening).await.ok()?.ok()
     })
@@ -148,7 +146,7 @@ async fn p7_strangers_hold_few_tunnels_briefly_and_lock_nobody_out() {
         }
     };
     let chattering: FuturesUnordered<_> = strangers.into_iter().map(chatter).collect();
-    timeout(LIMIT, chattering.count()).await.expect("all are closed");
+    until_ready("all are closed", chattering.count()).await;
     assert_carries_data(&mut stream).await;
 }
 
@@ -206,7 +204,7 @@ async fn status_names_an_unreached_seed_until_its_tcp_port_is_opened() {
     assert!(office.log().contains("probably blocking both UDP and TCP"));
 
     let _firewall = Firewall::start_at(seed, hub.parse().unwrap()).await;
-    until("the seed is reached over TCP", LIMIT, || {
+    until("the seed is reached over TCP", || {
         let status = office.json(&["status"]).ok()?;
         (status["unreached_seeds"].is_null() && status["members"][1]["path"] == "tcp").then_some(())
     });

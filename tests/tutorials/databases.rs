@@ -1,15 +1,11 @@
 //! The servers and the schema `shop` that the pages assume.
 
-use std::time::Duration;
-
 use itertools::Itertools;
 use tokio::runtime::Runtime;
 
 use crate::support::compare;
 use crate::support::servers::{self, Role, Server};
 use crate::support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(20);
 
 /// Starts a source that has `shop.orders`, and an empty target.
 pub fn start_pair() -> (Server, Server) {
@@ -39,7 +35,7 @@ pub fn execute(server: Server, statements: &[&str]) {
 pub fn await_count(server: Server, rows: &str, expected: u64) {
     let runtime = Runtime::new().unwrap();
     let query = format!("SELECT COUNT(*) FROM {rows}");
-    until(&format!("{query} returns {expected}"), LIMIT, || {
+    until(&format!("{query} returns {expected}"), || {
         (runtime.block_on(server.number(&query)) == expected).then_some(())
     });
 }

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use itertools::Itertools;
 use regex::Regex;
@@ -16,8 +15,6 @@ use crate::support::peers::binary_under_test;
 use crate::support::programs::Daemon;
 use crate::support::servers::Server;
 use crate::support::wait::until;
-
-const LIMIT: Duration = Duration::from_secs(20);
 
 pub struct Machine {
     pub home: PathBuf,
@@ -77,7 +74,7 @@ impl Machine {
     /// Repeats a command until it prints what the page shows.
     pub fn await_output(&self, step: &Step) {
         let documented = self.expand(&step.output);
-        until(&format!("{step} prints:\n{documented}"), LIMIT, || {
+        until(&format!("{step} prints:\n{documented}"), || {
             contains_lines(&self.output(step), &documented).then_some(())
         });
     }
@@ -89,7 +86,7 @@ impl Machine {
         let child = self.shell(&format!("exec ~/bin/{command}")).stdout(log).spawn().unwrap();
         let Daemon(child) = self.peer.insert(Daemon(child));
         fs::write(self.home.with_extension("pid"), child.id().to_string()).unwrap();
-        until(&format!("`{command}` is ready"), LIMIT, || {
+        until(&format!("`{command}` is ready"), || {
             assert_eq!(child.try_wait().unwrap(), None, "`{command}` exited");
             let run_file = fs::read(self.home.join(data_dir).join("run.json")).ok()?;
             let addresses: Value = serde_json::from_slice(&run_file).ok()?;
@@ -104,7 +101,7 @@ impl Machine {
 
     /// Repeats a command that is not on the page until it succeeds.
     pub fn await_success(&self, line: &str) {
-        until(&format!("`{line}` succeeds"), LIMIT, || {
+        until(&format!("`{line}` succeeds"), || {
             self.shell(line).output().unwrap().status.success().then_some(())
         });
     }

@@ -230,7 +230,7 @@ fn differences_in_every_type_are_found_and_repaired() {
         .map(|table| table["differences"].as_u64().unwrap() - table["repaired"].as_u64().unwrap())
         .sum();
     assert_eq!(open, 0, "{report:#}");
-    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -266,9 +266,9 @@ fn repair_writes_exactly_the_rows_that_differ() {
     let (code, report) = verify(&cluster, &["--repair", "apply"]);
     let repaired: Vec<u64> = tables(&report).map(|table| table["repaired"].as_u64().unwrap()).collect();
     assert_eq!((code, repaired), (0, vec![3, 4]), "{report:#}");
-    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.await_same_schema();
     cluster.on_source(&["UPDATE {}.a SET v = CONCAT(v, '!')", "DELETE FROM {}.bag WHERE n = 2"]);
-    cluster.await_same_schema(Duration::from_secs(20));
+    cluster.await_same_schema();
     // The state comes from gossip, and may still show the resynchronization for a moment.
     cluster.await_state("streaming");
 }
@@ -286,7 +286,7 @@ fn repair_skips_a_table_that_is_being_resynced() {
     cluster.on_target(&["DELETE FROM {}.b WHERE id = 2"]);
     let report = std::thread::scope(|scope| {
         let comparing = scope.spawn(|| verify(&cluster, &["--repair", "apply", "--rate", "8000"]).1);
-        support::wait::until("the comparison is at the first table", Duration::from_secs(20), || {
+        support::wait::until("the comparison is at the first table", || {
             // There is no report until the comparison has begun.
             let shown = cluster.peers.any().cli(&["verify", &cluster.job.name, "--json", "--show"]);
             let view: Value = serde_json::from_slice(&shown.stdout).unwrap();
@@ -304,7 +304,7 @@ fn repair_skips_a_table_that_is_being_resynced() {
     );
     cluster.on_target(&["UPDATE {}_meta.copy SET state = 'done', existing_rows = 'none'"]);
     verify(&cluster, &["--repair", "apply"]);
-    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.await_same_schema();
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn verify_samples_small_tables_and_survives_a_killed_peer() {
     let asked = std::thread::scope(|scope| {
         let (job, peer) = (&cluster.job.name, cluster.peers.peer(other));
         let asking = scope.spawn(move || peer.cli(&["verify", job, "--rate", "4000", "--json"]));
-        support::wait::until("the comparison is in progress", Duration::from_secs(30), || {
+        support::wait::until("the comparison is in progress", || {
             let (_, report) = verify(&cluster, &["--show"]);
             let rows: u64 = tables(&report).map(|table| table["rows"].as_u64().unwrap()).sum();
             // The rate distinguishes this comparison from the samples before it.
@@ -442,15 +442,13 @@ fn continuous_verify_shows_differences_in_status() {
     cluster.job.extra = "[verify]\nmode = \"continuous\"\nrate = \"1000 rows/s\"\nfull_pass = \"1 m\"\n".into();
     cluster.start_job();
     let status = |cluster: &TestCluster, what: &str, is_so: &dyn Fn(&Value) -> bool| {
-        support::wait::until(what, Duration::from_secs(30), || {
-            is_so(&cluster.status()["verification"]).then_some(())
-        });
+        support::wait::until(what, || is_so(&cluster.status()["verification"]).then_some(()));
     };
     status(&cluster, "all rows are compared", &|seen| {
         seen["last_pass"]["rows"] == 3 && seen["last_pass"]["differences"] == 0
     });
     cluster.on_source(&["UPDATE {}.a SET v = 'new' WHERE id = 2"]);
-    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.await_same_schema();
     cluster.on_target(&["UPDATE {}.a SET v = 'somebody else was here' WHERE id = 2"]);
     status(&cluster, "the changed row differs", &|seen| {
         seen["changed"]["differences"] == 1
@@ -464,7 +462,7 @@ fn continuous_verify_shows_differences_in_status() {
     status(&cluster, "it is equal again", &|seen| {
         seen["changed"]["differences"] == 0 && seen["changed"]["compared"] != 0
     });
-    support::wait::until("`peer jobs` says so", Duration::from_secs(10), || {
+    support::wait::until("`peer jobs` says so", || {
         let jobs = cluster.cli(&["jobs"]);
         (jobs["jobs"][0]["verify"]["differences"] == 0).then_some(())
     });

@@ -12,8 +12,6 @@ use crate::support::guard::{self, copy_folder};
 use crate::support::line::Line;
 use crate::support::servers::{self, servers};
 
-const LIMIT: Duration = Duration::from_secs(90);
-
 fn start(cluster: &mut TestCluster, file: &str) {
     cluster.peers.add("one", "dc1", &[]);
     cluster.cli(&["submit", file]);
@@ -64,7 +62,7 @@ fn incomplete_binlog_stops_the_job() {
         "INSERT INTO {}.t VALUES (1, 'unlogged')",
     ]);
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -76,7 +74,7 @@ fn peer1323_restored_source_that_reuses_gtids_stops_the_job() {
     servers::while_stopped("restored", |data| copy_folder(data, &backup));
     start(&mut cluster, &file);
     insert(&cluster, 0..40);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 
     cluster.peers.kill_all();
     servers::while_stopped("restored", |data| copy_folder(&backup, data));
@@ -94,12 +92,12 @@ fn fully_purged_log_stops_the_job_only_if_the_source_may_have_been_reset() {
     let file = cluster.file();
     start(&mut cluster, &file);
     insert(&cluster, 0..1);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.peers.kill_all();
     cluster.purge_source_logs();
     cluster.peers.restart_all();
     insert(&cluster, 1..2);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 
     cluster.peers.kill_all();
     let applied = cluster.source_text("SELECT @@gtid_executed");
@@ -126,7 +124,7 @@ fn unlogged_transactions_stop_the_job() {
     cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "it changed no table of the job"]);
     cluster.job_command("restart");
     insert(&cluster, 1..2);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.await_status("it is up to date", |status| status["caught_up"] == true);
 }
 
@@ -138,7 +136,7 @@ fn lost_progress_is_not_mistaken_for_a_first_start() {
     let file = cluster.file();
     start(&mut cluster, &file);
     insert(&cluster, 0..1);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     cluster.job_command("stop");
     cluster.await_status("its position is kept", |status| {
         status["state"] == "stopped" && status["sink"]["peer"].is_null() && status["position"]["applied"].is_string()
@@ -148,7 +146,7 @@ fn lost_progress_is_not_mistaken_for_a_first_start() {
     cluster.job_command("resume");
     cluster.await_failure("PEER1324");
     cluster.run_suggested_commands();
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -166,7 +164,7 @@ fn job_reconnects_when_its_address_moves() {
     proxy.redirect(green.port);
     cluster.source = green;
     insert(&cluster, 1..2);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
 }
 
 #[test]
@@ -256,13 +254,13 @@ fn stalled_job_keeps_its_lag_after_a_takeover() {
     let current_at = Instant::now();
     // A new sink reads again from the last commit of its predecessor.
     insert(&cluster, 1..2);
-    cluster.await_equal(LIMIT);
+    cluster.await_equal();
     let status = cluster.await_status("it is up to date", |status| {
         status["caught_up"] == true && status["lag_ms"] == 0
     });
     let owner = status["sink"]["peer"].as_str().unwrap();
     let survivor = if owner == "one" { "two" } else { "one" };
-    crate::support::wait::until("gossip has the lag", LIMIT, || {
+    crate::support::wait::until("gossip has the lag", || {
         (cluster.peers.peer(survivor).json(&["jobs"]).ok()?["jobs"][0]["lag_ms"] == 0).then_some(())
     });
     cluster.peers.peer_mut(owner).kill();

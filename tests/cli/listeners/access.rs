@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 
 use super::scripted::ScriptedCluster;
 use super::test_listeners::TestListeners;
+use crate::support::wait::until_async;
 
 fn bearer(token: &str) -> String {
     format!("Authorization: Bearer {token}\r\n")
@@ -118,13 +119,10 @@ async fn change_is_audited_even_if_the_client_disconnects() {
     );
     client.write_all(request.as_bytes()).await.unwrap();
     drop(client);
-    let written = async {
-        while audit.lock().unwrap().is_empty() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let written = tokio::time::timeout(Duration::from_secs(5), written).await;
-    assert!(written.is_ok(), "the job was stopped, and nobody can tell by whom");
+    until_async("the audit log says who stopped the job", async || {
+        (!audit.lock().unwrap().is_empty()).then_some(())
+    })
+    .await;
     listeners.close().await;
 }
 

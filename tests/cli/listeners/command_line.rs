@@ -1,7 +1,6 @@
 //! The binary: what goes to stdout and stderr, and the exit codes.
 
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use peer_cluster::health::JobPhase;
 use serde_json::Value;
@@ -12,9 +11,7 @@ use tokio::process::{Child, Command};
 use super::scripted::ScriptedCluster;
 use super::test_listeners::TestListeners;
 use crate::support::peers::peer_command;
-
-/// Longest run of a command here; a hang fails instead of blocking the build.
-const RUN_MAX: Duration = Duration::from_secs(30);
+use crate::support::wait::until_ready;
 
 fn command(args: &[&str]) -> Command {
     let mut command = Command::from(peer_command());
@@ -28,10 +25,7 @@ fn command(args: &[&str]) -> Command {
 }
 
 async fn end(child: Child) -> Output {
-    tokio::time::timeout(RUN_MAX, child.wait_with_output())
-        .await
-        .expect("the command ends")
-        .unwrap()
+    until_ready("the command ends", child.wait_with_output()).await.unwrap()
 }
 
 async fn peer(args: &[&str]) -> (i32, String, String) {

@@ -1,12 +1,13 @@
 //! The HTTP listener.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::test_listeners::TestListeners;
+use crate::support::control_clock::within;
 
 fn keys(value: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = value.as_object().expect("an object").keys().map(String::as_str).collect();
@@ -231,14 +232,9 @@ async fn health_and_metrics_answer_while_slow_clients_hold_every_connection() {
         slow.push(stream);
     }
     for path in ["/v1/health", "/metrics", "/v1/jobs"] {
-        let began = Instant::now();
-        let answer = tokio::time::timeout(Duration::from_secs(10), listeners.ask("GET", path, "")).await;
-        println!(
-            "{path} beside 200 slow clients: {:?} after {:?}",
-            answer.as_ref().map(|(status, _)| *status),
-            began.elapsed()
-        );
-        assert_eq!(answer.expect("an answer").0, 200, "{path}");
+        // Well before the slow clients time out.
+        let (status, _) = within(Duration::from_secs(10), path, listeners.ask("GET", path, "")).await;
+        assert_eq!(status, 200, "{path}");
         for stream in &mut slow {
             let _ = stream.write_all(b"a").await;
         }

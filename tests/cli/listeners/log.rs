@@ -2,11 +2,11 @@
 
 use std::fs::{self, File};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::support::peers::peer_command;
+use crate::support::wait::{deadline, try_until};
 
 /// A process that ends with the test.
 struct PeerProcess(Child);
@@ -32,25 +32,16 @@ fn answers(stderr: Stdio, after: impl FnOnce(&mut Child)) -> Result<(), String> 
         .stdout(Stdio::null())
         .stderr(stderr);
     let mut peer = PeerProcess(command.spawn().unwrap());
-    let began = Instant::now();
-    let http = loop {
+    let http = try_until("the peer is ready", || {
         let text = fs::read_to_string(folder.path().join("run.json")).unwrap_or_default();
         if let Ok(run) = serde_json::from_str::<Value>(&text) {
-            break run["http"].as_str().unwrap().to_owned();
+            return Some(Ok(run["http"].as_str().unwrap().to_owned()));
         }
-        if let Some(status) = peer.0.try_wait().unwrap() {
-            return Err(format!("it ended before it was ready: {status}"));
-        }
-        if began.elapsed() > Duration::from_secs(60) {
-            return Err("it was not ready after 60 s".to_owned());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    };
+        let status = peer.0.try_wait().unwrap()?;
+        Some(Err(format!("it ended before it was ready: {status}")))
+    })??;
     after(&mut peer.0);
-    let agent: ureq::Agent = ureq::Agent::config_builder()
-        .timeout_global(Some(Duration::from_secs(20)))
-        .build()
-        .into();
+    let agent: ureq::Agent = ureq::Agent::config_builder().timeout_global(Some(deadline())).build().into();
     for n in 1..=100 {
         let answer = agent.get(format!("http://{http}/v1/members")).call();
         // An answer that was read to its end leaves the connection for the next question.

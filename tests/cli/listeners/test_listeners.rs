@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::scripted::ScriptedCluster;
+use crate::support::control_clock::within;
 use crate::support::peers::peer_command;
 
 /// Both listeners, closed at the end of the test.
@@ -64,9 +65,8 @@ impl TestListeners {
     pub async fn close(self) {
         self.stop.cancel();
         for task in self.tasks {
-            tokio::time::timeout(Duration::from_secs(8), task)
+            within(Duration::from_secs(8), "the listener closes", task)
                 .await
-                .expect("the listener closes")
                 .unwrap()
                 .unwrap();
         }
@@ -131,9 +131,9 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite, input: &[u8]) -> String {
     let received = async {
         let _ = read.read_to_end(&mut bytes).await;
     };
-    let (_write, ()) = tokio::time::timeout(Duration::from_secs(20), async { tokio::join!(sent, received) })
-        .await
-        .expect("the listener closes the connection");
+    // Well before an idle connection times out.
+    let exchange = async { tokio::join!(sent, received) };
+    let (_write, ()) = within(Duration::from_secs(20), "the listener closes the connection", exchange).await;
     String::from_utf8(bytes).unwrap()
 }
 

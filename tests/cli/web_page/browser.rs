@@ -7,16 +7,14 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
+use crate::support::guard;
 use crate::support::programs::tool;
-use crate::support::{guard, wait};
+use crate::support::wait::{deadline, try_until};
 
-/// How long the browser may take to answer, and the page to show something, on a machine that runs many tests.
-const WAIT_MAX: Duration = Duration::from_secs(90);
 /// Chromium reads requests from descriptor 3 and answers on 4. Its sandbox does not work for root.
 const LAUNCH: &str = r#"exec "$1" --headless --no-sandbox --disable-gpu --no-proxy-server \
     --accept-lang=en --remote-debugging-pipe --user-data-dir="$(mktemp -d -p "$0")" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
@@ -144,14 +142,8 @@ impl Browser {
 
     /// Waits until a JavaScript expression is true.
     pub fn until(&mut self, condition: &str) {
-        let start = Instant::now();
-        while self.evaluate(condition) != true {
-            assert!(
-                start.elapsed() < WAIT_MAX,
-                "waited for `{condition}`; the page shows:\n{}",
-                self.text()
-            );
-            std::thread::sleep(wait::pause(start));
+        if let Err(report) = try_until(condition, || (self.evaluate(condition) == true).then_some(())) {
+            panic!("{report}the page shows:\n{}", self.text());
         }
     }
 
@@ -178,7 +170,7 @@ impl Browser {
             .write_all(format!("{request}\0").as_bytes())
             .expect(GONE);
         loop {
-            let mut message: Value = serde_json::from_slice(&self.messages.recv_timeout(WAIT_MAX).expect(GONE)).unwrap();
+            let mut message: Value = serde_json::from_slice(&self.messages.recv_timeout(deadline()).expect(GONE)).unwrap();
             if message["id"] == self.last_id {
                 return message["result"].take();
             }

@@ -3,8 +3,6 @@
 mod browser;
 mod two_sites;
 
-use std::time::Duration;
-
 use serde_json::json;
 
 use crate::support::accounts;
@@ -89,7 +87,7 @@ fn a_locked_target_is_the_bottleneck(cluster: &TestCluster, browser: &mut Browse
     browser.shows("write (bottleneck)");
     browser.shows("behind and growing");
     browser.until("document.querySelector('.chart path').getBBox().height > 0");
-    until("the wait for the target is counted", Duration::from_secs(5), || {
+    until("the wait for the target is counted", || {
         let text = ureq::get(url(cluster.peers.any(), "metrics"))
             .call()
             .ok()?
@@ -152,7 +150,7 @@ fn conflict_is_resolved_after_confirmation(cluster: &TestCluster, browser: &mut 
     assert_eq!(browser.evaluate("document.querySelector('dialog .primary').disabled"), true);
     browser.fill("[name=confirmation]", "page");
     browser.press("Let the source win");
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     browser.press("Overview");
     browser.shows("No job needs attention");
     browser.shows(&reason);
@@ -348,7 +346,7 @@ fn conflict_during_the_copy_shows_the_row_of_the_message() {
     cluster.on_target(&["DELETE FROM {}.t"]);
     browser.press("Try again");
     browser.press("Try again");
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
 }
 
 #[test]
@@ -383,7 +381,7 @@ fn primary_of_a_database_group_is_switched_after_confirmation() {
     browser.until("/m2\\s+\\S+\\s+primary/.test(document.querySelector('main').innerText)");
     assert_eq!(primary(), "m2");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    cluster.await_equal(Duration::from_secs(60));
+    cluster.await_equal();
     browser.resize(390);
     assert_eq!(browser.evaluate("document.documentElement.scrollWidth <= 390"), true);
 }

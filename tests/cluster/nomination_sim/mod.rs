@@ -168,6 +168,7 @@ fn simulate_seeds(first: u64) -> Run {
     runs.reduce(Run::and).unwrap_or_default()
 }
 
+/// `PEER_SIM_SEED` also prints the trace of one seed, and runs that seed first.
 #[test]
 fn every_seed_upholds_the_ownership_invariants() {
     if let Ok(seed) = std::env::var("PEER_SIM_SEED") {
@@ -176,7 +177,6 @@ fn every_seed_upholds_the_ownership_invariants() {
         simulate(seed, Mutation::Unmodified)
             .map(drop)
             .expect("this seed keeps every promise");
-        return;
     }
     let began = Instant::now();
     let halves = std::thread::scope(|scope| {

@@ -1,7 +1,5 @@
 //! Accidents on a source or a target. A job must either survive them, or stop with commands that repair the damage.
 
-use std::time::Duration;
-
 use crate::combinations::Outcome;
 use crate::combinations::scenario::{Scenario, commands, schema_changes, writes};
 use crate::combinations::site::{self, Site};
@@ -66,7 +64,7 @@ pub fn purge_logs(scenario: &mut Scenario<'_>, job: Job) -> Outcome {
     scenario.db.journal.push(format!("{:?}: purge all binary logs", job.source));
     let session = scenario.db.session(job.source);
     // A file is kept until the server has noticed that its reader is gone.
-    until("the logs are purged", Duration::from_secs(20), || {
+    until("the logs are purged", || {
         session.run("FLUSH LOCAL BINARY LOGS");
         let newest = session.column("SHOW BINARY LOGS").pop().unwrap();
         session.run(&format!("PURGE BINARY LOGS TO '{newest}'"));

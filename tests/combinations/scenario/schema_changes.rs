@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use crate::combinations::Outcome;
 use crate::combinations::scenario::database::Databases;
@@ -109,7 +108,7 @@ fn alter_online(db: &mut Databases<'_>, site: Site, table: Table, clause: &str) 
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    until("the tool has created its triggers", Duration::from_secs(20), || {
+    until("the tool has created its triggers", || {
         let has_triggers = db.session(site).column("SHOW TRIGGERS").len() == 3;
         (has_triggers || child.try_wait().unwrap().is_some()).then_some(())
     });

@@ -1,8 +1,6 @@
 //! A round in which the first job stops, and its source goes on with migrations, restarts and crashes. One `peer resync JOB` must then
 //! make the targets equal without another stop of that job.
 
-use std::time::Duration;
-
 use crate::combinations::Outcome;
 use crate::combinations::scenario::extra_tables::ExtraTables;
 use crate::combinations::scenario::{Scenario, accidents, commands, schema_changes};
@@ -83,7 +81,7 @@ impl StopRound<'_, '_> {
             }
         }
         let operator = scenario.operator();
-        let code = until("the job stops", Duration::from_secs(90), || {
+        let code = until("the job stops", || {
             operator.status(JOB).ok()?["failure"]["code"].as_str().map(str::to_owned)
         });
         operator.note(&format!("-- {} has stopped with {code}", JOB.name));

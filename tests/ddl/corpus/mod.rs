@@ -25,11 +25,9 @@ async fn model_agrees_with_servers() {
 /// `PEER_CORPUS` is a folder of test scripts. `PEER_CORPUS_STEP=n` runs only every nth case, and
 /// `PEER_CORPUS_DEFINITIONS` only parses and prints the definitions.
 #[tokio::test]
-#[ignore = "needs MySQL"]
+#[ignore = "scripts/suites/ddl-corpus downloads its cases and runs it"]
 async fn model_agrees_with_servers_on_corpus() {
-    let Some(folder) = std::env::var_os("PEER_CORPUS") else {
-        return;
-    };
+    let folder = std::env::var_os("PEER_CORPUS").expect("PEER_CORPUS names a folder; scripts/suites/ddl-corpus sets it");
     // Some of MariaDB's regression tests crash other servers, so the servers are private.
     let pair = std::env::var("PEER_TEST_SERVERS").unwrap_or_else(|_| "8.0 9.7".into());
     let (source, target) = pair.split_once(' ').expect("two series");
@@ -37,6 +35,7 @@ async fn model_agrees_with_servers_on_corpus() {
     let step = std::env::var("PEER_CORPUS_STEP").map_or(1, |step| step.parse().unwrap());
     let has_changes = std::env::var_os("PEER_CORPUS_DEFINITIONS").is_none();
     let cases = cases::in_folder(Path::new(&folder), has_changes);
+    assert!(!cases.is_empty(), "{folder:?} has no test scripts");
     let report = compare(&cases.into_iter().step_by(step).collect::<Vec<_>>(), "corpus", has_changes).await;
     assert!(report.percent("definition", &[Outcome::Refused]) <= 0.5);
     assert!(report.percent("statement", &[Outcome::Refused]) <= 2.0);

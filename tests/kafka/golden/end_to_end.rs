@@ -12,7 +12,6 @@ use super::file::{FOLDER, GoldenFile};
 use super::input::{BEFORE_COPY, STREAMED, in_schema, server_with_vectors, statements};
 use crate::support::broker::{Broker, ConsumedRecord, script};
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::LIMIT;
 use crate::support::wait::until;
 
 const SINK: &str = "topic_prefix = 'dbz{}'\n[sink.debezium]\nschemas = true\nheaders = 'debezium'\nnull_as_default = true\n";
@@ -64,7 +63,7 @@ impl GoldenJob {
             }
         }
         self.cluster.await_applied();
-        until("the last row is visible", LIMIT, || self.records("dbz.g.done").pop());
+        until("the last row is visible", || self.records("dbz.g.done").pop());
     }
 
     fn create_partitioned_topics(&self) {
@@ -163,6 +162,6 @@ fn transactions_queries_and_heartbeats_match_debezium() {
     let mut job = GoldenJob::new();
     job.cluster.job.table_rule = "table = '/bits|defs|done|ev|ev2|gens|k_none|k_two|k_unique|late/'";
     job.run(EXTRAS);
-    until("a heartbeat", LIMIT, || job.records("__debezium-heartbeat.dbz").pop());
+    until("a heartbeat", || job.records("__debezium-heartbeat.dbz").pop());
     job.assert_equals(&GoldenFile::read("3.7.1/extras"));
 }

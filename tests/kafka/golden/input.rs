@@ -20,6 +20,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 use super::file::FOLDER;
 use crate::support::servers::{Server, servers};
 use crate::support::target::{database, with_connector};
+use crate::support::wait::until_ready;
 
 /// The scripts that run before the copy, with `@o = 0`.
 pub const BEFORE_COPY: [&str; 3] = ["1-tables", "2-rows", "5-vector"];
@@ -164,8 +165,7 @@ impl Recorder {
         if self.is_in_transaction || self.unread.is_empty() {
             return Vec::new();
         }
-        let reading = tokio::time::timeout(Duration::from_secs(60), self.transaction());
-        vec![reading.await.expect("the binlog has the transaction")]
+        vec![until_ready("the binlog has the transaction", self.transaction()).await]
     }
 
     async fn open_reader(&self) -> BinlogReader {

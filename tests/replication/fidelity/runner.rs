@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -13,10 +12,9 @@ use serde_json::Value;
 use crate::replication::fidelity::case::{Case, Mode, Verdict, Write};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{Dialect, Server, servers};
-use crate::support::{accounts, compare, wait};
+use crate::support::wait::{Pending, try_until};
+use crate::support::{accounts, compare};
 
-/// All cases of a way, on a busy machine: each of some hundred schema changes restarts the stream.
-const LIMIT: Duration = Duration::from_secs(400);
 /// Statements get a lock or fail: nothing else writes the cases' tables.
 const SESSION: &str =
     "SET sql_mode = REPLACE(REPLACE(@@sql_mode, 'NO_ZERO_IN_DATE', ''), 'NO_ZERO_DATE', ''), lock_wait_timeout = 20";
@@ -94,17 +92,10 @@ fn await_mark(cluster: &TestCluster) -> Result<(), String> {
 }
 
 fn await_condition(cluster: &TestCluster, what: &str, condition: impl Fn(&Value) -> bool) -> Result<(), String> {
-    let start = std::time::Instant::now();
-    loop {
-        let status = running_status(cluster)?;
-        if condition(&status) {
-            return Ok(());
-        }
-        if start.elapsed() > LIMIT {
-            return Err(format!("waited {LIMIT:?} for: {what}; last status: {status:#}"));
-        }
-        std::thread::sleep(wait::pause(start));
-    }
+    try_until(what, || match running_status(cluster) {
+        Ok(status) if !condition(&status) => Err(Pending::job(&status)),
+        outcome => Ok(outcome.map(drop)),
+    })?
 }
 
 /// Half of each case's writes, SIGKILL to the peer of the sink, the other half, SIGKILL to its successor.

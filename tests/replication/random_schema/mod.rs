@@ -8,8 +8,6 @@ mod column;
 use crate::support;
 mod table;
 
-use std::time::{Duration, Instant};
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use rand::rngs::StdRng;
@@ -20,11 +18,11 @@ use support::compare;
 use support::servers::servers;
 use table::Table;
 
+use crate::support::wait::{Pending, try_until};
+
 const TABLES_PER_JOB: usize = 200;
 /// Statements about each table before the job, and while it streams.
 const STATEMENTS: usize = 12;
-/// One job with all its tables, on a busy machine.
-const LIMIT: Duration = Duration::from_secs(200);
 /// Lenient, so that most of what is drawn is stored as something.
 const SESSION: &str = "SET sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+03:00', lock_wait_timeout = 20, foreign_key_checks = 0, \
                        sql_generate_invisible_primary_key = OFF";
@@ -88,25 +86,23 @@ async fn create(conn: &mut Conn, count: usize, random: &mut StdRng) -> Vec<Table
 
 /// Waits until the job streams and, when `mark` is told, until that row is on the target.
 fn await_target(cluster: &TestCluster, mark: Option<&str>) -> Result<(), String> {
-    let start = Instant::now();
-    loop {
+    try_until("the job streams, and the mark is on the target", || {
         let status = cluster.peers.any().status(&cluster.job.name).unwrap_or(Value::Null);
         let is_here = match mark {
             None => true,
             Some(sql) => cluster.target_number(sql) == 1,
         };
         if status["state"] == "streaming" && is_here {
-            return Ok(());
+            return Ok(Ok(()));
         }
-        let is_over = ["failed", "paused", "stopped"].contains(&status["state"].as_str().unwrap_or_default());
-        if is_over || start.elapsed() > LIMIT {
-            return Err(format!(
+        if ["failed", "paused", "stopped"].contains(&status["state"].as_str().unwrap_or_default()) {
+            return Ok(Err(format!(
                 "the job is {}: {} {}",
                 status["state"], status["reason"], status["errors"]
-            ));
+            )));
         }
-        std::thread::sleep(support::wait::pause(start));
-    }
+        Err(Pending::job(&status))
+    })?
 }
 
 /// One job over new tables; what differs at its end.
