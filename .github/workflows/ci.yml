@@ -13,23 +13,19 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     container:
       # The scripts install Debian packages. The image provides rustup, and rust-toolchain.toml selects the compiler.
       image: rust:1-bookworm
-      # The fault tests create network namespaces, and --init reaps the processes that they kill.
+      # Some tests create network namespaces, and --init reaps the processes that they kill.
       options: --privileged --init
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - name: Prepare the container
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          apt-get update
-          apt-get install -y --no-install-recommends iproute2 jq procps python3
+      - run: .ci/prepare-container
       # Nearly every commit rebuilds the workspace's own crates, so the cache is renewed only when the dependencies may have changed.
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:

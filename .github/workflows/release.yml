@@ -7,6 +7,42 @@ on:
 permissions: {}
 
 jobs:
+  # The gate and the second stage, on the tagged commit and without a cache.
+  test:
+    strategy:
+      matrix:
+        stage: [run, nightly]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    permissions:
+      contents: read
+    container:
+      image: rust:1-bookworm
+      # The fault tests create network namespaces, and --init reaps the processes that they kill.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # The second stage builds earlier releases.
+      - run: .ci/prepare-container
+      - run: .ci/${{ matrix.stage }}
+
+  # Fails on a known vulnerability in a dependency, and also if the database of advisories cannot be fetched.
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: |
+          . scripts/lib/install.sh
+          need_program cargo-deny 0.19.0
+          cargo deny --locked check advisories
+
   # Restores no cache, so that the published files depend on no earlier run.
   build:
     runs-on: ubuntu-24.04
@@ -37,7 +73,7 @@ jobs:
 
   # A separate job, so that the build scripts of dependencies never run with permission to sign or publish.
   publish:
-    needs: build
+    needs: [test, advisories, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
