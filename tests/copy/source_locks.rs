@@ -275,6 +275,19 @@ async fn run_within(seconds: u32, sql: &str) {
     }
 }
 
+#[tokio::test]
+#[ignore = "needs MySQL"]
+#[should_panic = "waited for 1 s: INSERT"]
+async fn control_session_detects_a_long_lock_wait() {
+    let schema = TestSchema::new("control").await;
+    let table = keyless_table(&schema).await.name;
+    let mut holder = servers().source.conn().await;
+    // The server ends the idle session, so that the schema can be dropped.
+    let locking = format!("SET SESSION wait_timeout = 10; LOCK TABLES {table} READ");
+    holder.query_drop(locking).await.unwrap();
+    run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (1)")).await;
+}
+
 /// What a job finds out about a table.
 async fn definition(name: &TableName) -> TableSchema {
     let mut session = session::connect(&with_connector(&database(servers().source))).await.unwrap();
