@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::support;
+use crate::support::control_clock::within;
 use crate::support::target::with_connector;
 use crate::support::wait::STALL_MAX;
 
@@ -139,9 +140,7 @@ async fn heartbeat_closes_a_chunk_on_an_idle_source() {
     fixture.open(1000).await;
     fixture.read().await;
     // Nothing is written after G0: only a heartbeat can tell the position.
-    tokio::time::timeout(Duration::from_secs(5), fixture.follow())
-        .await
-        .expect("a heartbeat comes within seconds");
+    within(Duration::from_secs(5), "a heartbeat", fixture.follow()).await;
     assert!(fixture.close(), "the heartbeat is at the mark");
     fixture.finish().await;
 }

@@ -9,6 +9,7 @@ use std::sync::{LazyLock, Mutex};
 use crate::differential::session::{self, SOURCE, Session, TARGET};
 use crate::support::guard;
 use crate::support::servers::{Role, Server};
+use crate::support::wait::{Pending, until};
 
 /// Whether the target is a later version than the source, and MySQL's own replication connects the two by GTIDs.
 pub fn is_oracle() -> bool {
@@ -35,15 +36,13 @@ static SKIPPED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// Waits until the replica has executed all that `source` has. Returns its first error in a schema whose name starts with `prefix`.
 pub fn catch_up(replica: &mut Session, source: &Session, prefix: &str) -> Option<String> {
     let has_caught_up = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 0.2) = 0", source.executed());
-    let mut idle_rounds = 0;
-    while replica.value(&has_caught_up) != "1" {
-        idle_rounds = if skip_failed_transaction(replica) {
-            0
-        } else {
-            idle_rounds + 1
-        };
-        assert!(idle_rounds < 1500, "the replica is stalled: {:?}", status(replica));
-    }
+    until("the replica catches up", || {
+        if replica.value(&has_caught_up) == "1" {
+            return Ok(());
+        }
+        skip_failed_transaction(replica);
+        Err(Pending::seen(replica.executed()))
+    });
     SKIPPED.lock().unwrap().iter().find(|error| error.contains(prefix)).cloned()
 }
 
@@ -52,7 +51,7 @@ fn status(replica: &mut Session) -> Vec<String> {
     rows.swap_remove(0).into_iter().map(Option::unwrap_or_default).collect()
 }
 
-fn skip_failed_transaction(replica: &mut Session) -> bool {
+fn skip_failed_transaction(replica: &mut Session) {
     const MARK: &str = "failed executing transaction '";
     /// The column `Last_Error`.
     const ERROR: usize = 19;
@@ -60,7 +59,7 @@ fn skip_failed_transaction(replica: &mut Session) -> bool {
     let error = status(replica).swap_remove(ERROR);
     let Some((_, rest)) = error.split_once(MARK) else {
         assert!(error.is_empty(), "the replica failed outside a transaction: {error}");
-        return false;
+        return;
     };
     let gtid = rest.split('\'').next().unwrap();
     // Without performance_schema, only the error log has the worker's message.
@@ -70,5 +69,4 @@ fn skip_failed_transaction(replica: &mut Session) -> bool {
     replica.run(&format!(
         "STOP REPLICA SQL_THREAD; SET gtid_next = '{gtid}'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC; START REPLICA SQL_THREAD"
     ));
-    true
 }

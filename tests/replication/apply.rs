@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use peer_flow::sink::Sink;
+use peer_mysql::activity::Process;
 use peer_mysql::error::Error;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
@@ -23,6 +25,7 @@ use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_som
 
 use crate::support;
 use crate::support::target::{first_progress, with_connector};
+use crate::support::wait::until_async;
 
 /// Tables on the source, copied to the target.
 struct Mirror {
@@ -851,15 +854,15 @@ async fn group_is_retried_after_a_lock_wait_timeout() {
         .query_drop(format!("BEGIN; UPDATE {}.t SET v = v WHERE id = 1", fixture.schema.base))
         .await
         .expect("locked");
-    let held = tokio::spawn(async move {
-        // Longer than one lock wait of the apply session, 2 s, so that the first try ends with 1205.
-        tokio::time::sleep(Duration::from_millis(2500)).await;
+    let holding = async {
+        // The first attempt has ended with error 1205 once a statement that has waited for a second is gone.
+        let is_waiting = |process: &Process| process.statement.contains(&fixture.schema.base) && process.seconds >= 1;
+        let waiters = async || servers().target.sessions(is_waiting).await;
+        until_async("the group waits for the lock", async || waiters().await.pop()).await;
+        until_async("the wait times out", async || waiters().await.is_empty().then_some(())).await;
         other.query_drop("ROLLBACK").await.expect("unlocked");
-    });
-    target
-        .apply_group(&fixture.group(12, vec![update(1, 1, 2)]))
-        .await
-        .expect("applied in the end");
-    held.await.expect("no panic");
+    };
+    let group = fixture.group(12, vec![update(1, 1, 2)]);
+    tokio::try_join!(target.apply_group(&group), holding.map(Ok)).expect("applied in the end");
     assert_eq!(fixture.rows().await, [(1, 2)].into());
 }

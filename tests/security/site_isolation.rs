@@ -265,6 +265,8 @@ fn origin_marker_cannot_be_forged() {
     sites.on_site(
         0,
         &[
+            // At the default isolation level, the INSERT would be a locking read.
+            "SET SESSION transaction_isolation = 'READ-COMMITTED'",
             &format!("CREATE TABLE {{}}.progress LIKE {meta}.progress"),
             "BEGIN",
             &format!("INSERT INTO {{}}.progress SELECT * FROM {meta}.progress"),
