@@ -24,6 +24,7 @@ const PURE_FOLDERS: &[&str] = &[
     "crates/schema",
     "crates/replication",
     "crates/cluster",
+    "crates/upgrade",
     "crates/kafka/src/format",
     "crates/kafka/src/state",
 ];
