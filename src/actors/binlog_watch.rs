@@ -146,7 +146,9 @@ struct WatchedJob {
 impl WatchedJob {
     async fn run(peer: PeerHandle, job: JobId, source: SourceSpec) {
         let oldest = source.relay_bytes.and_then(|_| {
+            // The job's source task reports a log that cannot be read, and nothing is recorded into one.
             block_in_place(|| peer.me().relays().log_of(&job).segments())
+                .ok()?
                 .into_iter()
                 .next()
         });
@@ -230,7 +232,7 @@ impl WatchedJob {
         let connector = self.peer.me().connector();
         credentials::permit_use(&connector.database(&self.source.endpoint), SecretUse::Read)?;
         let extent = extent::read(&ReplicaSet::of(connector, &self.source).choose().await?, &applied).await?;
-        let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied);
+        let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied)?;
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
             .send_modify(|report| report.set_time_left(extent.time_left_ms(&kept, lag_ms)));

@@ -117,7 +117,7 @@ pub(super) fn fetch(client: &Client, save: &SaveSnapshot) -> Result<(String, Clu
 }
 
 fn decode(text: &str) -> Result<ClusterSnapshot, CommandError> {
-    ClusterSnapshot::decode(text).map_err(CommandError::invalid)
+    peer_upgrade::snapshot::read(text).map_err(CommandError::invalid)
 }
 
 fn read(path: &Path) -> Result<String, CommandError> {

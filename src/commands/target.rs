@@ -6,6 +6,7 @@
 use peer_cluster::job_table::JobRecord;
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
+use peer_replication::job::document::from_document;
 use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
@@ -48,15 +49,7 @@ impl TargetView {
 /// The job was written by a newer release of `peer`, and this release cannot parse it.
 pub(super) fn parse_stored_spec(record: &JobRecord) -> Result<JobSpec, CommandError> {
     let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
-    serde_json::from_value::<JobSpec>(spec).map_err(|error| {
-        CommandError::invalid(Diagnostic::new(
-            ErrorCode::TargetCommandFailed,
-            format!("job {}", record.name),
-            format!("a job definition that this version cannot read: {error}"),
-            "a readable job definition, which is needed to find the target",
-            "send the command to a peer that runs the same version as the peer that accepted the job",
-        ))
-    })
+    from_document(&spec).map_err(|error| CommandError::invalid(error.diagnostic(&record.name)))
 }
 
 /// `host:port` of a target.

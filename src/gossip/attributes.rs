@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 
+use peer_upgrade::settings;
+
 /// Returns the attributes of this machine and program, keyed without the `attr.` prefix. `address` is the address that other
 /// peers connect to.
 pub(crate) fn fingerprint(address: IpAddr) -> BTreeMap<String, String> {
@@ -28,6 +30,7 @@ pub(crate) fn fingerprint(address: IpAddr) -> BTreeMap<String, String> {
         ("memory.totalbytes", total_bytes(&memory)),
         ("os.name", release_field(&release, "ID")),
         ("os.version", release_field(&release, "VERSION_ID")),
+        (settings::SETTINGS_ATTRIBUTE, Some(settings::announced())),
         ("peer.version", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("unique.hostname", kernel_fact("hostname")),
         ("unique.network.ip-address", Some(address.to_string())),

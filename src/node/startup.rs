@@ -53,6 +53,7 @@ use crate::node::{Mode, certificate, known_peers, own_address, socket};
 use crate::store::access_store::AccessStore;
 use crate::store::database::Store;
 use crate::store::run_file::RunFile;
+use crate::store::upgrade_data_dir;
 use crate::telemetry::terminal;
 use crate::transport::config::EndpointConfig;
 use crate::transport::endpoint::{Endpoint, IncomingStreams};
@@ -310,6 +311,7 @@ impl RunningNode {
         let key = read_key(config, mode)?;
         key.check_owner(&config.name).map_err(refuse)?;
         let new_id = NodeId(ports.random_hex(16));
+        upgrade_data_dir(&config.data_dir, &config.secrets).map_err(refuse)?;
         let store = Store::open(&config.data_dir, || new_id)
             .and_then(|store| store.started_at(ports.clock.wall_ms() / 1000))
             .map_err(|error| refuse(error.diagnostic()))?;
@@ -486,13 +488,9 @@ fn start_job_table(
     supervisor: &Supervisor,
     pushing: &LoopGroup,
 ) -> Result<JobTable, CommandError> {
-    let mut loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.diagnostic()))?;
-    for bad in &loaded.quarantined {
-        warn!(job = %bad.name, error = %bad.reason,
-            "cannot read a job record; the record is kept unchanged, and the job does not run");
-    }
+    let mut records = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.diagnostic()))?;
     let now_us = me.wall_ms().saturating_mul(1000);
-    loaded.records.retain(|record| {
+    records.retain(|record| {
         let checked = record_admission::validate(record, now_us);
         checked
             .inspect_err(|error| warn!(%error, "ignoring an invalid job record"))
@@ -502,7 +500,7 @@ fn start_job_table(
         node: me.node().clone(),
         name: me.name().to_owned(),
         store: store.clone(),
-        records: loaded.records,
+        records,
         primaries: me.connector().primaries().clone(),
         clock: me.clock().clone(),
     })

@@ -8,6 +8,7 @@
 use peer_cluster::access::{AuditEntry, AuditRecord, AuditSeen, PEER_REQUESTS, REFUSED, RevocationList, TokenTable};
 use peer_flow::disk::StoreError;
 use peer_replication::ids::NodeId;
+use peer_upgrade::access::{read_revocations, read_tokens};
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use crate::store::Store;
@@ -35,9 +36,9 @@ impl AccessStore {
         Self { store: store.clone() }
     }
 
-    /// Returns the token table. A missing or unparsable table is treated as empty, because the other peers have a copy.
+    /// Returns the token table. It fails if an entry cannot be read, because that entry may record a removal.
     pub fn tokens(&self) -> Result<TokenTable, StoreError> {
-        self.store.document(TOKENS)
+        self.store.document(TOKENS, read_tokens)
     }
 
     /// Durably stores the token table.
@@ -45,9 +46,9 @@ impl AccessStore {
         self.store.set_document(TOKENS, tokens)
     }
 
-    /// Returns the revoked peers. An unparsable list is treated as empty, because the other peers have a copy.
+    /// Returns the revoked peers. It fails if an entry cannot be read, because the peer would otherwise admit a revoked one.
     pub fn revocations(&self) -> Result<RevocationList, StoreError> {
-        self.store.document(REVOCATIONS)
+        self.store.document(REVOCATIONS, |json| read_revocations(&json))
     }
 
     /// Durably stores the list of revoked peers.

@@ -1,11 +1,12 @@
-//! Opens `data_dir/peer.redb`. Only one process can open it. The whole file is checked, and is rejected if it is damaged or too
-//! new.
+//! Opens `data_dir/peer.redb`. Only one process can open it. The whole file is checked, and is rejected if it is damaged or has
+//! another format. `upgrade` converts an older one first.
 //!
 //! `node` supplies the directory, and a new id for the first start. Gossip reads the identity, and the job table reads the
 //! records. Every write waits for the disk, so call it from a blocking thread, not an async task. Nothing is repaired here: redb
 //! rolls back after a crash, and worse damage is left to the caller.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -14,19 +15,18 @@ use std::{fs, io};
 
 use peer_flow::disk::StoreError;
 use peer_flow::disk::files::{create_dir, failed, sync_folder};
+use peer_replication::formats;
 use peer_replication::ids::{ClusterId, Generation, NodeId};
-use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, WriteTransaction};
+use peer_upgrade::Unreadable;
+use peer_upgrade::data_dir::{self, FORMAT_KEY};
+use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, WriteTransaction};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tracing::{info, warn};
 
 use crate::store::identity::{self, NUMBERS, TEXTS};
 
 pub const FILE_NAME: &str = "peer.redb";
-
-/// The only storage format version that this program reads and writes. Increment it when the meaning of a table changes.
-const FORMAT: u64 = 1;
-const FORMAT_KEY: &str = "store_version";
 
 /// Size of redb's page cache. Thousands of job records take only a few MiB, whereas redb's default is 1 GiB.
 const CACHE_BYTES: usize = 16 << 20;
@@ -49,9 +49,12 @@ impl Store {
         let path = dir.join(FILE_NAME);
         create_private_file(&path)?;
         let database = open_checked(&path)?;
-        check_format(&database, &path)?;
+        if !is_current(&database, &path)? {
+            let reason = "it has an older format, and has not been upgraded".to_owned();
+            return Err(StoreError::UnknownFormat { path, reason });
+        }
         let (node_id, generation) = write(&database, &path, |txn| {
-            txn.open_table(NUMBERS)?.insert(FORMAT_KEY, FORMAT)?;
+            txn.open_table(NUMBERS)?.insert(FORMAT_KEY, formats::STORE)?;
             crate::store::job_store::create_tables(txn)?;
             crate::store::access_store::create_tables(txn)?;
             identity::next_generation(txn, new_id)
@@ -104,10 +107,21 @@ impl Store {
         self.write(|txn| identity::cluster_of(txn, asking))
     }
 
-    /// Reads a JSON document from the `TEXTS` table. Returns the default if it is missing or cannot be parsed.
-    pub(super) fn document<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, StoreError> {
-        let json = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(key)?.map(|text| text.value().to_owned())))?;
-        Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
+    /// Reads a JSON document from the `TEXTS` table, and converts it with `read`. Returns the default only if it is missing.
+    pub(super) fn document<T: Default>(
+        &self,
+        key: &str,
+        read: impl FnOnce(Value) -> Result<T, Unreadable>,
+    ) -> Result<T, StoreError> {
+        let Some(text) = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(key)?.map(|text| text.value().to_owned())))? else {
+            return Ok(T::default());
+        };
+        let json = serde_json::from_str(&text).map_err(|error| Unreadable::json(format!("`{key}`"), &error));
+        json.and_then(read).map_err(|error| self.unreadable(error))
+    }
+
+    pub(super) fn unreadable(&self, error: Unreadable) -> StoreError {
+        unreadable(&self.path, error)
     }
 
     /// Durably stores a JSON document in the `TEXTS` table.
@@ -174,7 +188,8 @@ impl Store {
     /// Returns the key that encrypts this peer's relay logs, which is generated on first use.
     pub fn relay_key(&self) -> Result<[u8; 32], StoreError> {
         const DOCUMENT: &str = "relay_key";
-        if let Some(key) = self.document(DOCUMENT)? {
+        let read = |json| serde_json::from_value(json).map_err(|error| Unreadable::json("the key of the relay logs", &error));
+        if let Some(key) = self.document(DOCUMENT, read)? {
             return Ok(key);
         }
         let key = rand::random();
@@ -183,7 +198,7 @@ impl Store {
     }
 }
 
-fn write<T>(
+pub(super) fn write<T>(
     database: &Database,
     path: &Path,
     work: impl FnOnce(&WriteTransaction) -> Result<T, redb::Error>,
@@ -214,7 +229,7 @@ fn create_private_file(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-fn corrupt(path: &Path, reason: impl ToString) -> StoreError {
+pub(super) fn corrupt(path: &Path, reason: impl ToString) -> StoreError {
     StoreError::Damaged {
         path: path.to_owned(),
         reason: reason.to_string(),
@@ -223,7 +238,7 @@ fn corrupt(path: &Path, reason: impl ToString) -> StoreError {
 
 /// Opens the database and verifies the checksums of the whole file. According to its documentation, redb may panic on corrupt
 /// data; such a panic is reported as a damaged file.
-fn open_checked(path: &Path) -> Result<Database, StoreError> {
+pub(super) fn open_checked(path: &Path) -> Result<Database, StoreError> {
     let open = || {
         Builder::new()
             .set_cache_size(CACHE_BYTES)
@@ -257,25 +272,31 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .to_owned()
 }
 
-/// Rejects a file with a different format version before anything is written. A file that has tables but no version counts as
-/// format 0.
-fn check_format(database: &Database, path: &Path) -> Result<(), StoreError> {
-    let found = || -> Result<Option<u64>, redb::Error> {
-        let txn = database.begin_read()?;
-        match txn.open_table(NUMBERS) {
-            Ok(table) => Ok(Some(table.get(FORMAT_KEY)?.map_or(0, |value| value.value()))),
-            Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    };
-    match found().map_err(|error| corrupt(path, error))? {
-        Some(found) if found != FORMAT => Err(StoreError::UnknownFormat {
-            path: path.to_owned(),
-            found,
-            expected: FORMAT,
-        }),
-        _ => Ok(()),
+pub(super) fn unreadable(path: &Path, error: Unreadable) -> StoreError {
+    StoreError::UnknownFormat {
+        path: path.to_owned(),
+        reason: error.to_string(),
     }
+}
+
+/// Whether the file is new or has the current format. It fails if no upgrade can give it that format.
+pub(super) fn is_current(database: &Database, path: &Path) -> Result<bool, StoreError> {
+    let read = || numbers(&database.begin_read()?);
+    data_dir::is_current(&read().map_err(|error| corrupt(path, error))?).map_err(|error| unreadable(path, error))
+}
+
+/// Returns the table `NUMBERS`, which is missing in a new file.
+pub(super) fn numbers(txn: &redb::ReadTransaction) -> Result<BTreeMap<String, u64>, redb::Error> {
+    let table = match txn.open_table(NUMBERS) {
+        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(BTreeMap::new()),
+        table => table?,
+    };
+    let mut numbers = BTreeMap::new();
+    for entry in table.iter()? {
+        let (key, number) = entry?;
+        numbers.insert(key.value().to_owned(), number.value());
+    }
+    Ok(numbers)
 }
 
 #[cfg(test)]
@@ -284,7 +305,7 @@ mod tests {
 
     #[test]
     fn unknown_or_missing_format_is_rejected() {
-        for format in [None, Some(FORMAT + 1)] {
+        for format in [None, Some(1), Some(formats::STORE + 1)] {
             let dir = tempfile::tempdir().expect("a folder");
             let open = || Store::open(dir.path(), || NodeId("n".into()));
             let changed = open().expect("a new store").write(|txn| {
@@ -297,10 +318,7 @@ mod tests {
             });
             changed.expect("is written");
             let refusal = open().map(drop).expect_err("is refused");
-            assert!(
-                matches!(refusal, StoreError::UnknownFormat { found, .. } if found == format.unwrap_or(0)),
-                "{refusal}"
-            );
+            assert!(matches!(refusal, StoreError::UnknownFormat { .. }), "{refusal}");
         }
     }
 }

@@ -2,12 +2,13 @@
 
 use peer_cluster::job_table::JobRecord;
 use peer_cluster::job_table::merge::{hash, table_hash};
+use peer_flow::login::secrets::SecretStore;
 use peer_replication::ids::NodeId;
 use peer_replication::job::document::to_document;
 
-use crate::store::Store;
 use crate::store::access_store::AccessStore;
 use crate::store::database::FILE_NAME;
+use crate::store::{Store, upgrade_data_dir};
 
 /// One record per line: its hash, and the JSON that is both stored and sent to other peers.
 const JOB_TABLE: &str = include_str!("../../tests/golden/v1/job-table.txt");
@@ -50,12 +51,14 @@ fn golden_job_table_keeps_its_bytes_and_hashes() {
 fn golden_store_opens_with_its_identity_jobs_and_tokens() {
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::write(dir.path().join(FILE_NAME), zstd::decode_all(STORE).expect("zstd")).expect("a file");
+    let secrets = SecretStore::new(dir.path().join("secrets"), String::new());
+    upgrade_data_dir(dir.path(), &secrets).expect("the store is upgraded");
     let store = Store::open(dir.path(), || panic!("the store has an identity")).expect("the store opens");
     assert_eq!(store.identity().0, NodeId("c52db34c27e311f2".into()));
 
     let jobs = store.load_jobs::<JobRecord>().expect("the jobs load");
     let unclaimed = golden_records().filter_map(|(_, _, record)| record.claim.is_none().then_some(record));
-    assert_eq!(jobs.records, unclaimed.collect::<Vec<_>>());
+    assert_eq!(jobs, unclaimed.collect::<Vec<_>>());
 
     let tokens = AccessStore::new(&store).tokens().expect("the tokens load");
     assert_eq!(tokens.active().map(|(name, _)| name).collect::<Vec<_>>(), ["ci"]);

@@ -8,7 +8,8 @@ mod golden_tests;
 pub(crate) mod identity;
 pub(crate) mod job_store;
 pub(crate) mod run_file;
+mod upgrade;
 
 pub use database::Store;
-pub use job_store::{LoadedJobs, Quarantined};
 pub use run_file::RunFile;
+pub use upgrade::upgrade_data_dir;

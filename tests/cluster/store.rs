@@ -41,10 +41,9 @@ fn reopening_keeps_the_data_and_increments_the_generation() {
     assert_eq!(again.identity(), (node(), Generation(2)));
     let loaded = again.load_jobs::<Value>().unwrap();
     assert_eq!(
-        loaded.records,
+        loaded,
         [json!({"name": "orders", "new_field": [1]}), json!({"name": "users"})]
     );
-    assert!(loaded.quarantined.is_empty());
 }
 
 #[test]
@@ -63,7 +62,7 @@ fn draining_peer_still_drains_after_a_restart() {
 }
 
 #[test]
-fn undecodable_record_is_quarantined() {
+fn undecodable_record_is_refused_and_kept() {
     #[derive(Debug, serde::Deserialize)]
     struct Strict {
         #[serde(rename = "name")]
@@ -75,18 +74,12 @@ fn undecodable_record_is_quarantined() {
     store
         .put_jobs(&[(&JobName("good".into()), &json!({"name": "good"}))])
         .unwrap();
-    for _ in 0..2 {
-        let loaded = store.load_jobs::<Strict>().unwrap();
-        assert_eq!(loaded.records.len(), 1);
-        assert_eq!(loaded.quarantined.len(), 1);
-        assert_eq!(loaded.quarantined[0].name, JobName("bad".into()));
-        assert_eq!(loaded.quarantined[0].bytes, br#"{"nam":1}"#);
-        assert!(
-            loaded.quarantined[0].reason.contains("name"),
-            "{}",
-            loaded.quarantined[0].reason
-        );
-    }
+    let error = store.load_jobs::<Strict>().unwrap_err().to_string();
+    assert!(error.contains("job bad") && error.contains("missing field `name`"), "{error}");
+    assert_eq!(
+        store.load_jobs::<Value>().unwrap(),
+        [json!({"nam": 1}), json!({"name": "good"})]
+    );
 }
 
 #[test]
@@ -145,7 +138,7 @@ fn corrupt_file_is_reported_and_left_untouched() {
         assert!(fs::read(&file).unwrap() == bytes, "{what}: the file was changed");
     }
     fs::write(&file, good).unwrap();
-    assert_eq!(open(dir.path()).load_jobs::<Value>().unwrap().records.len(), 50);
+    assert_eq!(open(dir.path()).load_jobs::<Value>().unwrap().len(), 50);
 }
 
 #[test]

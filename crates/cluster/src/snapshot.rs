@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use peer_replication::diagnostic::redactable::{Audience, rendered};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::formats;
 use peer_replication::ids::{ClusterId, JobName, NodeId};
 use peer_replication::job::database::Secret;
 use peer_replication::job::document::plain_passwords;
@@ -26,7 +27,8 @@ use crate::record_admission;
 
 /// Maximum size of a snapshot file. A job with its history takes a few kilobytes, so thousands of jobs fit.
 pub const SNAPSHOT_BYTES_MAX: usize = 32 << 20;
-/// Prefix of the first line. The rest of that line is the checksum of the remaining file.
+/// Prefix of the first line. The rest of that line is the checksum of the remaining file. The number is the same in every format,
+/// so that a standby cluster of format 5 can mirror an upgraded one.
 const HEADER: &str = "peer-snapshot 1 sha256:";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,6 +44,7 @@ pub struct SnapshotOrigin {
 /// One peer's copy of the jobs, database groups, alert settings, tokens and revocations.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterSnapshot {
+    format: u64,
     origin: SnapshotOrigin,
     records: Vec<JobRecord>,
     tokens: TokenTable,
@@ -58,6 +61,7 @@ impl ClusterSnapshot {
             claim.last = None;
         }
         Self {
+            format: formats::SNAPSHOT,
             origin,
             records,
             tokens,
@@ -115,36 +119,8 @@ impl ClusterSnapshot {
         format!("{HEADER}{}\n{body}", hex256(body.as_bytes()))
     }
 
-    /// Parses a snapshot file.
-    ///
-    /// # Errors
-    /// The file is corrupt, too large, or not a snapshot in this format.
-    pub fn decode(text: &str) -> Result<Self, Diagnostic> {
-        let unfit = |found: &str| {
-            refusal(
-                found,
-                "an unmodified file written by `peer cluster snapshot save`",
-                "use a different snapshot",
-            )
-        };
-        if text.len() > SNAPSHOT_BYTES_MAX {
-            return Err(unfit(&format!("more than {SNAPSHOT_BYTES_MAX} bytes")));
-        }
-        let parts = text.strip_prefix(HEADER).and_then(|rest| rest.split_once('\n'));
-        let (checksum, body) = parts.ok_or_else(|| unfit(&format!("the first line is not `{HEADER}…`")))?;
-        if checksum != hex256(body.as_bytes()) {
-            return Err(unfit("the file is damaged: its checksum does not match"));
-        }
-        let snapshot: Self = serde_json::from_str(body).map_err(|error| {
-            unfit(&format!(
-                "the file has invalid or unexpected JSON at column {}",
-                error.column()
-            ))
-        })?;
-        if snapshot.records.iter().any(|record| Incident::of(record).is_some()) {
-            return Err(unfit("the file contains an incident record"));
-        }
-        Ok(snapshot)
+    pub fn has_incident(&self) -> bool {
+        self.records.iter().any(|record| Incident::of(record).is_some())
     }
 
     /// Validates the records like those that a member sends. `now_us` is the wall clock in microseconds since 1970.
@@ -203,6 +179,30 @@ impl ClusterSnapshot {
     pub fn secrets(&self) -> &BTreeSet<String> {
         &self.secrets
     }
+}
+
+/// Returns the JSON of a snapshot file, which `peer_upgrade::snapshot` reads.
+///
+/// # Errors
+/// The file is corrupt, too large, or not a snapshot.
+pub fn checked_body(text: &str) -> Result<&str, Diagnostic> {
+    if text.len() > SNAPSHOT_BYTES_MAX {
+        return Err(invalid_file(&format!("more than {SNAPSHOT_BYTES_MAX} bytes")));
+    }
+    let parts = text.strip_prefix(HEADER).and_then(|rest| rest.split_once('\n'));
+    let (checksum, body) = parts.ok_or_else(|| invalid_file(&format!("the first line is not `{HEADER}…`")))?;
+    if checksum != hex256(body.as_bytes()) {
+        return Err(invalid_file("the file is damaged: its checksum does not match"));
+    }
+    Ok(body)
+}
+
+pub fn invalid_file(found: &str) -> Diagnostic {
+    refusal(
+        found,
+        "an unmodified file written by `peer cluster snapshot save`",
+        "use a different snapshot",
+    )
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -294,7 +294,7 @@ fn running_cutover(record: &JobRecord) -> Option<Cutover> {
     Cutover::all(record).find(|cutover| cutover.phase.is_running())
 }
 
-fn refusal(found: &str, expected: &str, fix: &str) -> Diagnostic {
+pub fn refusal(found: &str, expected: &str, fix: &str) -> Diagnostic {
     Diagnostic::new(ErrorCode::InvalidSnapshot, "snapshot", found, expected, fix)
 }
 
@@ -340,11 +340,12 @@ mod tests {
     #[test]
     fn truncated_or_modified_file_is_rejected() {
         let text = snapshot().encode();
-        assert!(ClusterSnapshot::decode(&text) == Ok(snapshot()));
+        let body = checked_body(&text).expect("is intact");
+        assert!(serde_json::from_str::<ClusterSnapshot>(body).expect("parses") == snapshot());
         for at in 0..text.len() {
-            assert!(ClusterSnapshot::decode(&text[..at]).is_err(), "cut at {at}");
+            assert!(checked_body(&text[..at]).is_err(), "cut at {at}");
             assert!(
-                ClusterSnapshot::decode(&format!("{}~{}", &text[..at], &text[at + 1..])).is_err(),
+                checked_body(&format!("{}~{}", &text[..at], &text[at + 1..])).is_err(),
                 "changed at {at}"
             );
         }

@@ -30,6 +30,7 @@
 
 pub mod answer_queue;
 pub mod byte_channel;
+pub mod crash_point;
 pub mod disk;
 pub mod error;
 pub mod join;

@@ -6,6 +6,7 @@ use peer_flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
 use peer_replication::ownership::{FenceRow, LostFence};
+use peer_upgrade::Unreadable;
 
 use crate::client::error::{ClientError, RejectedSetting};
 use crate::state::fence::FenceRefusal;
@@ -120,6 +121,20 @@ fn setting_fix(setting: RejectedSetting) -> Action {
 impl From<CorruptMeta> for KafkaError {
     fn from(error: CorruptMeta) -> Self {
         Self::damaged_meta_topic(&error.to_string())
+    }
+}
+
+impl From<Unreadable> for KafkaError {
+    fn from(error: Unreadable) -> Self {
+        match error {
+            Unreadable::Newer { .. } => Self::refused(
+                ErrorCode::KafkaMetaTopic,
+                "meta topic",
+                &error.to_string(),
+                "upgrade this peer",
+            ),
+            _ => Self::damaged_meta_topic(&error.to_string()),
+        }
     }
 }
 

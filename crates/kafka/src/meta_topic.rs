@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use peer_flow::crash_point;
 use peer_replication::diagnostic::{Action, ErrorCode, Remedy};
 use peer_replication::job::kafka::{KafkaSink, commands};
 use tracing::{info, warn};
@@ -31,7 +32,8 @@ pub(crate) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaC
     let writer = values
         .get(TAKEOVER)
         .and_then(|mark| serde_json::from_slice::<(String, u64)>(mark).ok());
-    let content = MetaContent::from(values);
+    let mut content = MetaContent::from(values);
+    content.upgrade()?;
     match writer {
         // Refuse a changed transactional id, because a producer with the new id would not fence the topic's previous writer.
         Some((id, _)) if id != sink.transactional_id() && content.fence()?.is_some_and(|fence| !fence.is_purged()) => {
@@ -50,6 +52,8 @@ pub(crate) struct MetaWriter {
     producer: RecordWriter,
     topic: Arc<str>,
     content: MetaContent,
+    /// The records of an earlier release in their converted form, until the first commit.
+    upgraded: Vec<MetaRecord>,
 }
 
 impl MetaWriter {
@@ -76,10 +80,12 @@ impl MetaWriter {
             )
             .into());
         }
+        let mut content = MetaContent::from(values);
         Ok(Self {
             producer: RecordWriter::Kafka(producer),
             topic,
-            content: values.into(),
+            upgraded: content.upgrade()?,
+            content,
         })
     }
 
@@ -89,6 +95,7 @@ impl MetaWriter {
             producer: RecordWriter::stdout(),
             topic: Arc::default(),
             content: MetaContent::default(),
+            upgraded: Vec::new(),
         }
     }
 
@@ -103,7 +110,12 @@ impl MetaWriter {
 
     /// Adds these records to the open transaction and commits it.
     pub(crate) async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
+        let is_upgrade = !self.upgraded.is_empty();
+        let records: Vec<_> = self.upgraded.drain(..).chain(records).collect();
         self.producer.commit(&self.topic, &records).await?;
+        if is_upgrade {
+            crash_point::pass("upgrade-meta-topic");
+        }
         self.content.apply(records);
         Ok(())
     }

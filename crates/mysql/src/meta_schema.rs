@@ -7,12 +7,10 @@ use peer_replication::scope::shadow_schema;
 use peer_replication::stream::MARKER_TABLE;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
+use peer_upgrade::meta_schema::FORMER_TABLES;
 
 use crate::error::Error;
 use crate::session::Session;
-
-/// The comment of the table `fence`, which identifies a meta schema and its version. Every version begins with `peer-meta v`.
-pub(crate) const FENCE_COMMENT: &str = "peer-meta version 1";
 
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";
@@ -25,7 +23,7 @@ pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT
 pub(crate) fn is_own_table(name: &str) -> bool {
     const NAMES: &str = "acknowledged catalog conflict copy cutover ddl_journal dropped_trigger fence heartbeat installed_object \
                          lost_rows progress scope session shared_table stored_object table_definition verification";
-    NAMES.split(' ').any(|own| own == name)
+    NAMES.split(' ').chain(FORMER_TABLES).any(|own| own == name)
         || [MARKER_TABLE, "ddl_begun_", "ddl_renamed_"]
             .iter()
             .any(|prefix| name.starts_with(prefix))

@@ -40,6 +40,7 @@ pub mod ddl;
 pub mod diagnostic;
 #[doc(hidden)]
 pub mod fixtures;
+pub mod formats;
 pub mod ids;
 pub mod job;
 pub mod link;

@@ -18,6 +18,7 @@ use peer_cluster::job_table::{JobRecord, RegisterWrite};
 use peer_cluster::record_admission;
 use peer_mysql::group_primaries::GroupPrimaries;
 use peer_replication::ids::{JobName, NodeId};
+use peer_upgrade::job_record::is_outdated;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -225,6 +226,7 @@ impl SharedJobTable for JobTable {
             let mut bad = Vec::new();
             for bytes in &records {
                 match record_admission::admit(bytes, self.clock.wall_ms().saturating_mul(1000)) {
+                    Ok(record) if is_outdated(&record) => bad.push(refused(format!("job {} has an older format", record.name))),
                     Ok(record) => good.push(record),
                     Err(reason) => bad.push(refused(reason)),
                 }
@@ -339,7 +341,7 @@ mod tests {
         table.write_in_background(&name(1), claim(3));
         table.close().await;
         table.ended().await;
-        let written = store.load_jobs::<JobRecord>().expect("readable").records;
+        let written = store.load_jobs::<JobRecord>().expect("readable");
         assert_eq!(written[0].claim.as_ref().map(|claim| claim.epoch), Some(Epoch(3)));
         assert_eq!(to_push.recv().await.map(|changed| changed.name), Some(name(1)));
         assert!(to_push.recv().await.is_none(), "broadcasting ends with the writer");

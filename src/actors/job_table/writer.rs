@@ -460,7 +460,7 @@ mod tests {
             .collect();
         let expected: Vec<Option<bool>> = [vec![Some(true); 11], vec![Some(false), None]].concat();
         assert_eq!(changed, expected, "each sees what those before it did");
-        let records = store.load_jobs::<JobRecord>().expect("readable").records;
+        let records = store.load_jobs::<JobRecord>().expect("readable");
         assert_eq!(records.len(), 10);
         assert_eq!(records[3].holds.len(), 1);
         assert_eq!(

@@ -11,7 +11,7 @@ use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::JobSpec;
-use serde::Deserialize;
+use peer_replication::job::document::from_document;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
@@ -47,7 +47,7 @@ pub(crate) async fn has_version(peer: &PeerHandle, job: &JobName, matches: impl 
     let mut table = peer.jobs().watch();
     let arrival = table.wait_for(|table| {
         let mut versions = table.get(job).into_iter().flat_map(|record| record.spec.values());
-        versions.any(|entry| JobSpec::deserialize(&entry.spec).is_ok_and(&matches))
+        versions.any(|entry| from_document(&entry.spec).is_ok_and(&matches))
     });
     matches!(timeout(TABLE_TIMEOUT, arrival).await, Ok(Ok(_)))
 }

@@ -15,6 +15,7 @@ use peer_cluster::job_table::operations::OperationError;
 use peer_cluster::job_table::{DatabaseGroup, JobRecord};
 use peer_cluster::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
 use peer_replication::ids::JobName;
+use peer_upgrade::settings::require_support;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
@@ -205,10 +206,14 @@ impl RestoreSnapshot {
     }
 
     async fn run(&self, peer: &PeerHandle) -> Result<RestoreView, CommandError> {
-        let snapshot = block_in_place(|| ClusterSnapshot::decode(&self.text)).map_err(CommandError::invalid)?;
+        let snapshot = block_in_place(|| peer_upgrade::snapshot::read(&self.text)).map_err(CommandError::invalid)?;
         snapshot
             .validate_records(peer.wall_ms().saturating_mul(1000))
             .map_err(CommandError::invalid)?;
+        let roster = peer.view().roster;
+        for entry in snapshot.records().iter().flat_map(|record| record.spec.values()) {
+            require_support(&entry.spec, &roster).map_err(CommandError::invalid)?;
+        }
         if self.mirror {
             return mirror(peer, &snapshot).await;
         }

@@ -18,6 +18,7 @@ use peer_replication::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use peer_replication::job::JobSpec;
 use peer_replication::job::document::to_document;
 use peer_replication::job::spec_diff::differences;
+use peer_upgrade::settings::require_support;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
@@ -264,8 +265,9 @@ impl Submit {
     }
 }
 
-/// Refuses a job definition that conflicts with the other jobs or the database groups.
+/// Refuses a job definition that some member does not support, or that conflicts with the other jobs or the database groups.
 pub(super) fn check_references(peer: &PeerHandle, new: &Value) -> Result<(), CommandError> {
+    require_support(new, &peer.view().roster).map_err(CommandError::invalid)?;
     let fault = JobSpec::deserialize(new)
         .ok()
         .and_then(|spec| reference_fault(peer.jobs(), &spec));

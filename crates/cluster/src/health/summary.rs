@@ -2,6 +2,7 @@
 
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::advice::{Situation, Standstill, advise};
+use peer_replication::job::document::from_document;
 use peer_replication::job::secret_advice::missing_secret;
 use peer_replication::job::{ErrorReport, JobSpec, SinkPhase, Task};
 use peer_replication::stream::retention::BinlogReport;
@@ -56,7 +57,7 @@ impl<'a> JobSummary<'a> {
         let mut job = Self {
             record,
             roster,
-            spec: spec.and_then(|json| JobSpec::deserialize(json).ok()),
+            spec: spec.and_then(|json| from_document(json).ok()),
             effective,
             claim: claim.filter(|_| owner.is_some_and(Member::is_live)),
             phase: JobPhase::Starting,
@@ -133,6 +134,14 @@ impl<'a> JobSummary<'a> {
     fn lacks_source_peer(&self) -> bool {
         let running = self.claim.and_then(|claim| find(self.roster, claim.source.as_ref()?));
         running.is_none_or(|peer| !peer.is_live()) && self.placed().is_some_and(|placed| placed.source.eligible.is_empty())
+    }
+
+    /// Returns why this peer cannot read the job, if it should run.
+    pub fn unknown_setting(&self) -> Option<Diagnostic> {
+        let EffectiveState::Run(run) = &self.effective else {
+            return None;
+        };
+        Some(run.job_spec().err()?.diagnostic(&self.record.name))
     }
 
     /// Whether the local peer owns the job.

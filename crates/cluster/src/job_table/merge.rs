@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobName;
-use peer_replication::job::document::plain_passwords;
+use peer_replication::job::document::{UnreadableJob, from_document, plain_passwords};
 use peer_replication::job::update_plan::static_fields;
 use peer_replication::job::{JobSpec, skip};
 use peer_replication::serialization::{Extra, canonical_json};
@@ -103,8 +103,8 @@ pub struct RunSpec {
 
 impl RunSpec {
     /// Deserializes the spec. An error means that a newer version of `peer` wrote it, so this peer cannot run the job.
-    pub fn job_spec(&self) -> Result<JobSpec, serde_json::Error> {
-        serde_json::from_value(self.spec.clone())
+    pub fn job_spec(&self) -> Result<JobSpec, UnreadableJob> {
+        from_document(&self.spec)
     }
 }
 

@@ -9,6 +9,7 @@ use std::fmt;
 
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
+use peer_replication::job::document::from_document;
 use peer_replication::job::skip::Skips;
 use peer_replication::job::{JobSpec, SinkStatus, TableCopyState, Task};
 use peer_replication::scope::ALL_TABLES;
@@ -408,7 +409,7 @@ impl JobRecord {
 
     /// Deserializes the newest spec. Returns `None` if the job is purged, or if a newer version of `peer` wrote the spec.
     pub fn job_spec(&self) -> Option<JobSpec> {
-        JobSpec::deserialize(&self.newest_spec()?.1.spec).ok()
+        from_document(&self.newest_spec()?.1.spec).ok()
     }
 
     /// The version that operators see; 0 if the job is purged.

@@ -17,9 +17,9 @@ pub enum StoreError {
     /// The file is not a database, or its checksums are wrong. It was not changed.
     #[error("`{path}` is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
-    /// The file has an unsupported format version. It was not changed.
-    #[error("`{path}` has format {found}, but this version of peer reads format {expected}")]
-    UnknownFormat { path: PathBuf, found: u64, expected: u64 },
+    /// The file is intact, but this version cannot read all of it. It was not changed.
+    #[error("`{path}` cannot be used: {reason}")]
+    UnknownFormat { path: PathBuf, reason: String },
     #[error("cannot {operation} `{path}`: {reason}")]
     Io {
         operation: &'static str,
@@ -57,11 +57,11 @@ impl StoreError {
                     path.display()
                 ),
             ),
-            Self::UnknownFormat { path, found, expected } => Diagnostic::new(
+            Self::UnknownFormat { path, reason } => Diagnostic::new(
                 ErrorCode::UnknownDataFormat,
                 shown(path),
-                format!("format {found}, written by another version of peer"),
-                format!("format {expected}"),
+                reason.as_str(),
+                "a file that this version of peer can read completely",
                 "run the version of peer that wrote the file, or use an empty `data_dir`",
             ),
             Self::Io { operation, path, reason } => Diagnostic::new(

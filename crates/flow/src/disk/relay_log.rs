@@ -10,6 +10,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use peer_replication::formats;
 use peer_replication::ids::{Incarnation, JobId, JobName};
 use peer_replication::stream::{Fingerprint, TransactionSet};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
@@ -80,14 +81,20 @@ pub struct RelayLog {
 }
 
 impl RelayLog {
-    /// Returns the segments, oldest first. A segment whose index cannot be read is skipped.
-    pub fn segments(&self) -> Vec<RelaySegment> {
+    /// Returns the segments, oldest first.
+    ///
+    /// # Errors
+    /// An index cannot be read. Its segment may have the only copy of some transactions, so it must not be ignored or overwritten.
+    pub fn segments(&self) -> Result<Vec<RelaySegment>, StoreError> {
         let indexes = files(&self.path)
             .map(|file| file.path())
             .filter(|path| path.extension().is_some_and(|end| end == "json"));
-        let mut segments: Vec<RelaySegment> = indexes.filter_map(|path| read_index(&path)).collect();
+        let mut segments = Vec::new();
+        for path in indexes {
+            segments.extend(read_index(&path).map_err(|error| failed("read", &path, &error))?);
+        }
         segments.sort_by_key(|segment| segment.number);
-        segments
+        Ok(segments)
     }
 
     pub fn disk_bytes(&self) -> u64 {
@@ -145,8 +152,28 @@ fn files(folder: &Path) -> impl Iterator<Item = fs::DirEntry> {
     fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-fn read_index(path: &Path) -> Option<RelaySegment> {
-    serde_json::from_slice(&fs::read(path).ok()?).ok()
+/// The file that describes a segment. Formats 3 to 5 differ only in lacking `format`.
+#[derive(Serialize, Deserialize)]
+struct IndexFile {
+    #[serde(default)]
+    format: u64,
+    #[serde(flatten)]
+    segment: RelaySegment,
+}
+
+/// Returns `None` if the segment has just been removed.
+fn read_index(path: &Path) -> io::Result<Option<RelaySegment>> {
+    let index: IndexFile = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        json => serde_json::from_slice(&json?)?,
+    };
+    if index.format > formats::RELAY_LOG {
+        return Err(io::Error::other(format!(
+            "a later version of peer has written it in format {}",
+            index.format
+        )));
+    }
+    Ok(Some(index.segment))
 }
 
 /// A segment file that is open for writing or reading. Each frame consists of its length, a random nonce and the encrypted bytes.
@@ -182,9 +209,13 @@ impl SegmentFile {
     pub fn commit(&self, segment: &RelaySegment) -> Result<(), StoreError> {
         let draft = self.path.with_extension("new");
         let index = self.path.with_extension("json");
+        let content = IndexFile {
+            format: formats::RELAY_LOG,
+            segment: segment.clone(),
+        };
         let write = || {
             self.file.sync_data()?;
-            fs::write(&draft, serde_json::to_vec(segment)?)?;
+            fs::write(&draft, serde_json::to_vec(&content)?)?;
             File::open(&draft)?.sync_data()?;
             fs::rename(&draft, &index)
         };
@@ -209,7 +240,7 @@ impl SegmentFile {
             locked => locked?,
         }
         // The index is read under the lock, because a writer that is being canceled may still commit.
-        let Some(segment) = read_index(&self.path.with_extension("json")) else {
+        let Some(segment) = read_index(&self.path.with_extension("json"))? else {
             return Ok(());
         };
         let file_bytes = self.file.metadata()?.len();

@@ -15,6 +15,7 @@ use std::slice;
 
 use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::formats;
 use peer_replication::job::secret_advice::create_mask_key;
 use peer_replication::scope::{AllowedSchemas, TableLimits};
 use peer_replication::secret::{SecretInventory, SecretPolicy, SecretUse};
@@ -27,6 +28,8 @@ use thiserror::Error;
 use crate::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
 
 const SUFFIX: &str = ".toml";
+/// The first line of a file, before its format. It is a comment, because a peer of format 5 refuses a key that it does not know.
+const FORMAT_LINE: &str = "# peer secret, format ";
 /// Maximum size of a secret's file or a password file. It has room for the limits of the largest job.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// A shorter key could be guessed from a value and its hash.
@@ -423,7 +426,8 @@ impl SecretStore {
             certificates: secret.certificates.iter().map(|digits| format!("sha256:{digits}")).collect(),
             ..secret.clone()
         };
-        let text = toml::to_string(&written).expect("every field has a form in TOML");
+        let fields = toml::to_string(&written).expect("every field has a form in TOML");
+        let text = format!("{FORMAT_LINE}{}\n{fields}", formats::SECRET);
         if text.len() as u64 > FILE_BYTES_MAX {
             return Err(too_large(&file));
         }
@@ -537,7 +541,7 @@ impl SecretStore {
     }
 
     /// Returns the path of a secret's file. A valid name has no dots or slashes, so the path cannot escape the folder.
-    fn file_of(&self, name: &str) -> Result<PathBuf, SecretError> {
+    pub fn file_of(&self, name: &str) -> Result<PathBuf, SecretError> {
         if !is_name(name) {
             let fix = format!("a name of {NAME_FORM}");
             return Err(unusable(Path::new(name), "this is not a valid secret name", fix));
@@ -575,6 +579,14 @@ impl SecretStore {
         let (text, opened) = read_text(file, 0o077)?;
         if (opened.dev(), opened.ino()) != (found.dev(), found.ino()) {
             return Err(unusable(file, "the file was replaced while it was being read", "try again"));
+        }
+        let format = text
+            .lines()
+            .next()
+            .and_then(|line| line.strip_prefix(FORMAT_LINE)?.parse::<u64>().ok());
+        if let Some(format) = format.filter(|format| *format > formats::SECRET) {
+            let reason = format!("a later version of peer has written it in format {format}");
+            return Err(unusable(file, &reason, "upgrade peer on this machine"));
         }
         let secret = toml::from_str::<SecretFile>(&text).map_err(|error: toml::de::Error| {
             // Report only the position: the parser's message quotes the input, which may be the password.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use peer_replication::formats;
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 use peer_replication::ownership::{AcquireRequest, DEATH_AFTER_MAX, FenceRow};
 use peer_replication::text::wall_time::rfc3339;
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 /// Who owns the job. The fields mean the same as in [`FenceRow`], and are stored under the column names of `peer_meta.fence`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceRecord {
+    /// The format of the whole topic.
+    format: u64,
     job: JobName,
     incarnation: Incarnation,
     cluster_id: ClusterId,
@@ -80,6 +83,7 @@ impl FenceRecord {
             _ => {}
         }
         Ok(Self {
+            format: formats::META_TOPIC,
             job: request.job.name.clone(),
             incarnation: request.job.incarnation,
             cluster_id: request.cluster_id.clone(),

@@ -12,6 +12,8 @@ use peer_replication::stream::{
     BinlogPosition, Catalog, CopyRow, Fingerprint, Position, Progress, TransactionId, TransactionSet,
 };
 use peer_schema::sql::name::{TableName, quoted};
+use peer_upgrade::Unreadable;
+use peer_upgrade::meta_topic::upgrade_record;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +73,28 @@ impl From<BTreeMap<String, Bytes>> for MetaContent {
 }
 
 impl MetaContent {
+    /// Converts the records of an earlier release, and returns those that have changed, for the next commit.
+    ///
+    /// # Errors
+    /// A later release has written the topic, or one of its records has an unknown shape.
+    pub(crate) fn upgrade(&mut self) -> Result<Vec<MetaRecord>, Unreadable> {
+        // The converted records are committed together, so all are current if the fence is.
+        if self
+            .0
+            .get(FENCE)
+            .map_or(Ok(None), |fence| upgrade_record(FENCE, fence))?
+            .is_none()
+        {
+            return Ok(Vec::new());
+        }
+        let mut records = Vec::new();
+        for (key, value) in &self.0 {
+            records.extend(upgrade_record(key, value)?.map(|converted| (key.clone(), Some(converted.into()))));
+        }
+        self.apply(records.clone());
+        Ok(records)
+    }
+
     /// Returns the fence; `None` if the topic is empty.
     ///
     /// # Errors
@@ -95,6 +119,7 @@ impl MetaContent {
             return Ok(Default::default());
         }
         let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
+        self.value::<BTreeMap<String, u32>>(PARTITIONS)?;
         let progress = Progress {
             seq: stored.commit_seq,
             executed: stored.gtid_set,

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::objects::programs;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
+use crate::sink::ownership::upgrade;
 use crate::source::binlog::positions;
 
 const COLUMNS: &str = "id VARCHAR(160) CHARACTER SET ascii NOT NULL PRIMARY KEY, read_only_before TINYINT, offline_before BOOL, \
@@ -115,7 +116,7 @@ impl<'a> LockedDecision<'a> {
         self.allow_own_writes().await?;
         let created = async {
             // Create the other meta tables too, so that jobs which read this server recognise the schema as a meta schema.
-            meta.ensure(self.session).await?;
+            upgrade::ensure(self.session, meta).await?;
             let sql = format!("CREATE TABLE IF NOT EXISTS {} ({COLUMNS}) ENGINE=InnoDB", self.table);
             self.session.execute(sql).await
         };

@@ -21,6 +21,7 @@ use crate::session::Session;
 use crate::sink::ownership::heartbeats::Tenure;
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
+use crate::sink::ownership::upgrade;
 use crate::sink::ownership::{fence, fence_row, registered_session};
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::statement::CheckedStatement;
@@ -48,8 +49,9 @@ impl Owner {
     pub(crate) async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
         let meta = Meta::new(&target.sink().meta_schema);
         let mut control = target.pool().borrow().await?;
-        meta.ensure(&mut control).await?;
+        upgrade::ensure(&mut control, &meta).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
+        upgrade::settle_contracts(&mut control, &meta, (&request.job, epoch), target.sink()).await?;
         let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
         let server_uuid = control.server_uuid().to_owned();
         Ok(Self {
@@ -113,11 +115,7 @@ impl Owner {
     }
 
     pub(crate) fn target_role(&self) -> TargetRole {
-        if self.has_loop_guard() {
-            TargetRole::Active
-        } else {
-            TargetRole::Replica
-        }
+        self.target.sink().target_role()
     }
 
     /// Returns whether writes must be marked with their origin.

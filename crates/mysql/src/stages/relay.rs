@@ -43,21 +43,35 @@ const EVENTS_AHEAD: usize = 4;
 
 /// Returns the transactions in `applied`, plus the unbroken run of later transactions in the relay log. Segments recorded from
 /// other servers are ignored, because a binlog position is valid only on its own server.
-pub fn coverage(log: &RelayLog, server_uuid: &str, applied: &TransactionSet) -> TransactionSet {
+///
+/// # Errors
+/// The relay log cannot be read.
+pub fn coverage(log: &RelayLog, server_uuid: &str, applied: &TransactionSet) -> Result<TransactionSet, Error> {
     let mut reached = applied.clone();
-    for segment in block_in_place(|| log.segments()) {
+    for segment in segments(log)? {
         if follows(&segment, server_uuid, &reached) {
             reached.union(&segment.gtids);
         }
     }
-    reached
+    Ok(reached)
+}
+
+fn segments(log: &RelayLog) -> Result<Vec<RelaySegment>, Error> {
+    block_in_place(|| log.segments()).map_err(|error| {
+        Error::unsuitable(
+            "the job's relay log",
+            error.to_string(),
+            "a relay log that this version of peer can read",
+            "move the folder of that file out of data_dir; the job then needs the source's own binary log",
+        )
+    })
 }
 
 /// Checks that the source's history still matches the transactions that the relay log recorded after `applied`.
 pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory, applied: &TransactionSet) -> Result<(), Error> {
     let is_needed =
         |segment: &RelaySegment| segment.server_uuid == history.extent.server_uuid && !segment.gtids.is_subset_of(applied);
-    match block_in_place(|| log.segments()).into_iter().rfind(is_needed) {
+    match segments(log)?.into_iter().rfind(is_needed) {
         Some(last) if !last.gtids.is_subset_of(&history.extent.executed) => Err(history::changed(
             &address(&history.database),
             "it lacks transactions that are in the job's relay log",
@@ -92,8 +106,8 @@ pub fn record<'a>(
         };
         verify(log, &history, &options.from).await?;
         let server_uuid = history.extent.server_uuid;
-        let old = block_in_place(|| log.segments());
-        let from = coverage(log, &server_uuid, &options.from);
+        let old = segments(log)?;
+        let from = coverage(log, &server_uuid, &options.from)?;
         let segment = RelaySegment {
             number: old.last().map_or(1, |last| last.number + 1),
             server_uuid,
@@ -200,7 +214,7 @@ async fn play(
         if source.purged.is_subset_of(&from) {
             return Ok(FeedItem::End);
         }
-        let next = block_in_place(|| log.segments())
+        let next = segments(log)?
             .into_iter()
             .find(|segment| follows(segment, &source.server_uuid, &from));
         let segment = next.ok_or_else(|| unreadable(format!("it lacks {}", source.purged.subtract(&from))))?;

@@ -512,7 +512,7 @@ async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Op
     let Some(log) = log else {
         return check_purged(session, applied).await;
     };
-    let reached = relay::coverage(log, session.server_uuid(), applied);
+    let reached = relay::coverage(log, session.server_uuid(), applied)?;
     check_purged(session, &reached).await.map_err(|error| match error {
         Error::BinlogPurged { .. } => Error::failover(
             format!("{error}, and the relay log on this peer lacks those transactions"),

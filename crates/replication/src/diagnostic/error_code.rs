@@ -191,6 +191,7 @@ error_codes! {
     IncompatibleUpdate = 1711,
     UnknownPeerRequest = 1712,
     PeerStillAlive = 1713,
+    UnknownSetting = 1714,
     PlanTablesUnknown = 1721,
     TargetUnreadable = 1731,
     TransactionAlreadyApplied = 1732,

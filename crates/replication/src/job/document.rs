@@ -3,12 +3,19 @@
 //! A document omits the keys that have their default, so a new key does not change the documents of existing jobs. The functions
 //! here keep the keys that they do not know, which a command or a newer version wrote.
 
+use std::collections::BTreeSet;
+
+use itertools::Itertools;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::apply::conflict::RowCheck;
+use crate::diagnostic::Diagnostic;
+use crate::diagnostic::error_code::ErrorCode;
 use crate::ids::JobName;
 use crate::job::database::TlsMode;
 use crate::job::key::{JobKey, KeyTable};
+use crate::job::settings::unknown_keys;
 use crate::job::spec::{ApplySpec, JobSpec};
 use crate::serialization::quantity::MIB;
 use crate::text::size::format_size;
@@ -21,6 +28,39 @@ pub fn to_document(spec: &JobSpec) -> Value {
     let mut document = json!(spec);
     remove_defaults(&mut document);
     document
+}
+
+/// Why this version cannot run a stored job. Neither variant quotes a value, which could be a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnreadableJob {
+    #[error("it has the setting `{}`, which this version of peer does not know", .0.iter().join("`, `"))]
+    UnknownKeys(BTreeSet<String>),
+    #[error("it has a value that this version of peer does not know")]
+    UnknownValue,
+}
+
+impl UnreadableJob {
+    pub fn diagnostic(&self, job: &JobName) -> Diagnostic {
+        Diagnostic::new(
+            ErrorCode::UnknownSetting,
+            format!("job {job}"),
+            self.to_string(),
+            "",
+            "upgrade this peer to the version of the peer that accepted the job",
+        )
+    }
+}
+
+/// Reads a stored job.
+///
+/// # Errors
+/// A later version wrote it. Running the job without the unknown part could, for example, omit a mask.
+pub fn from_document(document: &Value) -> Result<JobSpec, UnreadableJob> {
+    let unknown = unknown_keys(document);
+    if !unknown.is_empty() {
+        return Err(UnreadableJob::UnknownKeys(unknown));
+    }
+    JobSpec::deserialize(document).map_err(|_| UnreadableJob::UnknownValue)
 }
 
 pub(crate) fn remove_defaults(document: &mut Value) {

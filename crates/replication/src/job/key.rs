@@ -54,7 +54,7 @@ pub struct KeyTable {
     /// Groups of keys, of which the table must have exactly one. Empty if the table has no such choice.
     pub choices: Vec<Vec<String>>,
     /// The value of `kind` that selects this table, if the key has several.
-    kind: Option<String>,
+    pub(crate) kind: Option<String>,
 }
 
 impl JobKey {
@@ -91,6 +91,20 @@ impl JobKey {
             KeyType::Array { item, .. } => Some(&**item),
             _ => None,
         })
+    }
+
+    /// Returns the key of each value; `None` if this key is not a map.
+    pub(crate) fn map_value(&self) -> Option<&Self> {
+        self.types.iter().find_map(|key_type| match key_type {
+            KeyType::Map(value) => Some(&**value),
+            _ => None,
+        })
+    }
+
+    /// Whether every string that the key accepts is a keyword.
+    pub(crate) fn has_only_keywords(&self) -> bool {
+        let is_free_text = |key_type: &KeyType| matches!(key_type, KeyType::Text { .. } | KeyType::Quantity(_));
+        self.types.iter().any(|key_type| matches!(key_type, KeyType::Keyword(_))) && !self.types.iter().any(is_free_text)
     }
 
     /// Whether the key is a table whose absence means the same as an empty table, such as `[link]`.

@@ -14,6 +14,7 @@ mod resolve_request;
 mod schema;
 pub mod secret_advice;
 mod setting;
+pub mod settings;
 pub mod skip;
 pub(crate) mod spec;
 pub mod spec_diff;

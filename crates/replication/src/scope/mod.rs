@@ -31,4 +31,4 @@ pub use protected_schemas::{META_SCHEMA_DEFAULT, ProtectedSchemas, shadow_schema
 pub use rule::{SelectedTable, TableRule};
 pub use selector::{RowMapping, TableSelector};
 pub use source_policy::{SecretLimits, SendableRows, SourcePolicy, untrusted_definition};
-pub use table_map::{map_of, with_map};
+pub use table_map::{hides_filter, map_of, with_map};

@@ -61,6 +61,17 @@ pub(crate) fn map_without(
     map_by_rule(table, &chosen, wanted, left_out).map_err(|faults| faults.into_iter().map(blame_former_masks).collect())
 }
 
+/// Whether the map's filter reads a column that the target lacks, or has under another name or masked.
+pub fn hides_filter(map: &TableMap, table: &TableSchema) -> bool {
+    let is_hidden = |at: usize| {
+        let name = &table.columns[at].name;
+        map.transforms.mask_of(name).is_some()
+            || !map.columns.is_empty() && !map.columns.iter().any(|mapped| mapped.at == at && mapped.name == *name)
+    };
+    let bound = map.filter.as_ref().and_then(|filter| RowFilter::new(filter, table).ok());
+    bound.is_some_and(|filter| filter.columns_at().any(is_hidden))
+}
+
 fn map_by_rule(
     table: &TableSchema,
     chosen: &SelectedTable,
@@ -85,25 +96,19 @@ fn map_by_rule(
         transforms.on_delete = OnDelete::Apply;
         skip.extend((!skip.contains(&RowKind::Delete)).then_some(RowKind::Delete));
     }
-    let filter = chosen.rule.as_ref().and_then(|rule| rule.filter.clone());
-    let is_hidden = |at: usize| {
-        let name = &table.columns[at].name;
-        transforms.mask_of(name).is_some()
-            || !columns.is_empty() && !columns.iter().any(|mapped| mapped.at == at && mapped.name == *name)
-    };
-    let bound = filter.as_ref().and_then(|filter| RowFilter::new(filter, table).ok());
-    let map = TableMap {
-        is_filter_hidden: bound.is_some_and(|filter| filter.columns_at().any(is_hidden)),
+    let mut map = TableMap {
+        is_filter_hidden: false,
         parents: parents.iter().filter_map(on_target).collect(),
         to: chosen.to.clone(),
         columns,
-        filter,
+        filter: chosen.rule.as_ref().and_then(|rule| rule.filter.clone()),
         skip,
         merge: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         left_out: left_out.to_vec(),
         plain_columns: plain_columns(table, chosen),
         transforms,
     };
+    map.is_filter_hidden = hides_filter(&map, table);
     let is_as_it_is = map.to == table.name
         && map.columns.is_empty()
         && map.filter.is_none()

@@ -301,7 +301,7 @@ impl StatusView {
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
         let stall = match view.health.situation {
-            JobSituation::Unplaced => seen.missing_secret(),
+            JobSituation::Unplaced => seen.unknown_setting().or_else(|| seen.missing_secret()),
             _ => report.sink.and_then(|sink| sink.reason).map(|reason| seen.advise(reason)),
         };
         view.explain(stall.as_ref(), &rfc3339(now_ms));

@@ -17,6 +17,7 @@ use crate::object_store::{ObjectRecord, ObjectRecords};
 use crate::objects::programs::Lookup;
 use crate::session::Session;
 use crate::sink::ownership::Meta;
+use crate::sink::ownership::upgrade;
 
 const CONSENT: &str = "--allow-stronger-definers";
 
@@ -77,7 +78,7 @@ pub async fn install(session: &mut Session, objects: &ObjectSet, plan: InstallPl
 
 /// Records these programs and accounts of the session's own server as a job's, which then makes them follow its source.
 pub(crate) async fn adopt(session: &mut Session, objects: &ObjectSet, meta_schema: &str, job: &JobName) -> Result<(), Error> {
-    Meta::new(meta_schema).ensure(session).await?;
+    upgrade::ensure(session, &Meta::new(meta_schema)).await?;
     let mut records = ObjectRecords::read(session, meta_schema, Some(job)).await?;
     for program in &objects.programs {
         let record = ObjectRecord {
@@ -126,7 +127,7 @@ impl Installation<'_> {
             return Ok(());
         }
         if !self.records.has_table() {
-            Meta::new(self.plan.meta_schema).ensure(self.session).await?;
+            upgrade::ensure(self.session, &Meta::new(self.plan.meta_schema)).await?;
         }
         let record = ObjectRecord {
             source_digest,

@@ -20,11 +20,12 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::{hash64, hex256};
 use peer_schema::table::TableSchema;
+use peer_upgrade::meta_schema::FENCE_COMMENT;
 use tokio::time::Instant;
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::meta_schema::{FENCE_COMMENT, MARK};
+use crate::meta_schema::MARK;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;

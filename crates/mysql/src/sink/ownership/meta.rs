@@ -1,15 +1,17 @@
 //! The meta schema that peer keeps in every target: its tables and its version check (docs/algorithms/fenced-commit.md).
 //!
-//! The comment of the table `fence` identifies a meta schema and carries its version. Such a schema is never replicated, whatever
+//! The comment of the table `fence` identifies a meta schema. Such a schema is never replicated, whatever
 //! its name. All tables are InnoDB, because they must commit and roll back together with the replicated rows.
 
 use itertools::Itertools;
 use peer_replication::ids::JobId;
 use peer_replication::scope::ProtectedSchemas;
 use peer_schema::quote;
+use peer_upgrade::Unreadable;
+use peer_upgrade::meta_schema::{FENCE_COMMENT, MetaFacts, format_query, format_statement};
 
 use crate::error::Error;
-use crate::meta_schema::{self, FENCE_COMMENT};
+use crate::meta_schema;
 use crate::session::Session;
 
 /// The first columns of every table. `config` accepts only ASCII job names.
@@ -30,6 +32,8 @@ const NULLABLE_TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4";
 /// and then fails the epoch check. That column is NULL in all other rows.
 const SENTINEL_ROW: &str = "(job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
     source_commit_us) VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
+
+const NO_SUCH_TABLE: u16 = 1146;
 
 struct MetaTable {
     name: &'static str,
@@ -212,27 +216,60 @@ impl Meta {
         &self.schema
     }
 
-    /// Returns whether the meta schema exists.
+    /// Returns whether the meta schema exists. It changes nothing.
     ///
     /// # Errors
-    /// `Unsuitable` if the schema's `fence` table belongs to an application or to another version of the meta schema.
+    /// `Unsuitable` if the schema belongs to an application or a later version, and `Waiting` if it has yet to be upgraded.
     pub(crate) async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
-        let sql = format!(
-            "SELECT table_comment FROM information_schema.tables WHERE table_schema = {} AND table_name = 'fence'",
-            quote::text(&self.schema)
-        );
-        let comment: Option<String> = session.first(sql).await?;
-        match comment {
-            None => Ok(false),
-            Some(comment) if comment == FENCE_COMMENT => Ok(true),
-            Some(comment) => Err(Error::unsuitable(
-                format!("schema {} on the target", self.schema),
-                format!("a table `fence` with the comment `{comment}`"),
-                format!("the comment `{FENCE_COMMENT}`, or no table named `fence`"),
-                "set meta_schema under [sink] to a schema that only peer uses. If another version of peer created this \
-                    schema, run that version",
-            )),
+        let Some(facts) = self.facts(session).await? else {
+            return Ok(false);
+        };
+        if facts.is_readable() {
+            return Ok(true);
         }
+        facts.plan(&self.schema).map_err(|error| self.refusal(&error))?;
+        Err(Error::waiting(
+            format!("schema {}", self.schema),
+            "its upgrade, because an older version of peer has created it",
+            "a meta schema in the current format",
+            "resume a job that writes to this server, which upgrades the schema",
+        ))
+    }
+
+    /// Reads what determines the schema's format; `None` if there is no table `fence`.
+    pub(super) async fn facts(&self, session: &mut Session) -> Result<Option<MetaFacts>, Error> {
+        let schema = quote::text(&self.schema);
+        let sql =
+            format!("SELECT table_comment FROM information_schema.tables WHERE table_schema = {schema} AND table_name = 'fence'");
+        let Some(fence_comment) = session.first(sql).await? else {
+            return Ok(None);
+        };
+        let format = match session.first::<Option<u64>>(format_query(&self.schema)).await {
+            Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => None,
+            found => found?.flatten(),
+        };
+        let mut facts = MetaFacts {
+            fence_comment,
+            format,
+            ..MetaFacts::default()
+        };
+        if !facts.is_current() {
+            let sql = format!("SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = {schema}");
+            for (table, column) in session.rows::<(String, String)>(sql).await? {
+                facts.columns.entry(table).or_default().insert(column);
+            }
+        }
+        Ok(Some(facts))
+    }
+
+    pub(super) fn refusal(&self, error: &Unreadable) -> Error {
+        Error::unsuitable(
+            format!("schema {} on the target", self.schema),
+            error.to_string(),
+            "a meta schema of this or an earlier version of peer, or no table named `fence`",
+            "set meta_schema under [sink] to a schema that only peer uses. If a later version of peer created this schema, run \
+                that version",
+        )
     }
 
     /// Returns the target schemas that the job must not write to, including the meta schemas of other jobs.
@@ -243,14 +280,6 @@ impl Meta {
             .limited_to(session.allowed_schemas().clone()))
     }
 
-    /// Creates the schema if it is missing. The CREATE privilege is not needed if the schema already exists.
-    pub(crate) async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
-        if !self.exists(session).await? {
-            self.create(session).await?;
-        }
-        Ok(())
-    }
-
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
         let deletes = TABLES.map(|table| format!("DELETE FROM {}", self.job_rows(table.name, job)));
         deletes.join("; ")
@@ -258,7 +287,7 @@ impl Meta {
 
     /// Creates the schema and its tables. `fence` is created last because it marks the schema as complete. If creation is
     /// interrupted, the next owner therefore finishes it.
-    async fn create(&self, session: &mut Session) -> Result<(), Error> {
+    pub(super) async fn create(&self, session: &mut Session) -> Result<(), Error> {
         let sql = format!(
             "SELECT schema_name FROM information_schema.schemata WHERE schema_name = {}",
             quote::text(&self.schema)
@@ -268,6 +297,11 @@ impl Meta {
             let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&self.schema));
             session.execute(sql).await?;
         }
+        self.create_tables(session).await?;
+        session.execute(format_statement(&self.schema)).await.map(drop)
+    }
+
+    pub(super) async fn create_tables(&self, session: &mut Session) -> Result<(), Error> {
         for sql in self.create_statements() {
             session.execute(sql).await?;
         }
@@ -306,7 +340,7 @@ pub(crate) fn job_values(job: &JobId) -> String {
 mod tests {
     use super::*;
 
-    /// Any change to this definition requires a new version in `FENCE_COMMENT` (docs/reference/stability.md).
+    /// Any change to this definition requires a new `formats::META_SCHEMA` and a migration (docs/reference/stability.md).
     #[test]
     fn meta_schema_matches_golden_file() {
         let golden = include_str!("../../../../../tests/golden/v1/peer_meta.sql").lines();

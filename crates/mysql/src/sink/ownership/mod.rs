@@ -10,6 +10,7 @@ pub(crate) mod progress_commit;
 pub(crate) mod progress_store;
 pub(crate) mod registered_session;
 pub(crate) mod store;
+pub(crate) mod upgrade;
 
 pub use meta::Meta;
 pub use store::{Ownership, ReportKind};

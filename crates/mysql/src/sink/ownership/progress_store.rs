@@ -22,7 +22,7 @@ use crate::sink::ownership::meta::{Meta, job_condition, job_values};
 use crate::source::binlog::positions::parse_set;
 
 /// Maximum total size of one job's table definitions: enough for about 50,000 tables, assuming 10 KiB each.
-const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
+pub(super) const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
 
 /// Reads progress with a locking read, after the fence is acquired. Inserts the row with commit number 0 if it is missing.
 pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
@@ -147,12 +147,11 @@ pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId)
     let job_rows = meta.job_rows("table_definition", job);
     let sql = format!("SELECT definition FROM {job_rows} ORDER BY ordinal");
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
-    definitions
-        .iter()
-        .map(|text| {
-            serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "a table's definition as JSON"))
-        })
-        .collect()
+    definitions.iter().map(|text| parse_definition(session, text)).collect()
+}
+
+pub(super) fn parse_definition(session: &Session, text: &str) -> Result<TableSchema, Error> {
+    serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "a table's definition as JSON"))
 }
 
 /// The value of `copy.existing_rows`.

@@ -27,7 +27,7 @@ use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::notices::Notice;
-use crate::sink::ownership::{conflict_store, fence_row, progress_store};
+use crate::sink::ownership::{conflict_store, fence_row, progress_store, upgrade};
 use crate::sink::session_pool::SessionPool;
 
 /// Error codes for a missing table and a missing schema.
@@ -76,7 +76,7 @@ impl Ownership {
     /// Opens a session; `None` if the meta tables do not exist because no job has ever written to this target.
     async fn open(&self) -> Result<Option<Session>, Error> {
         let mut session = Session::connect(&self.database).await?;
-        if self.meta.exists(&mut session).await? {
+        if upgrade::open(&mut session, &self.meta).await? {
             return Ok(Some(session));
         }
         session.close().await;
@@ -258,10 +258,15 @@ impl OwnershipStore for Ownership {
             session = self.pool.borrow().await?;
             read = fence_row::read(&mut session, &self.meta, job).await;
         }
+        // A missing table or column suggests a schema of an older release.
+        let code = read.as_ref().err().and_then(Error::server_code);
+        if code.is_some_and(|code| code == NO_SUCH_COLUMN || NO_SUCH_TABLE.contains(&code))
+            && upgrade::open(&mut session, &self.meta).await?
+        {
+            read = fence_row::read(&mut session, &self.meta, job).await;
+        }
         match read {
             Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
-            // A missing column suggests another version of the meta schema. If so, `exists` fails with a clearer error.
-            Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => self.meta.exists(&mut session).await.and(Err(error)),
             read => read,
         }
     }
@@ -323,7 +328,6 @@ impl OwnershipStore for Ownership {
             return Ok(false);
         };
         fence::prepare_control(&mut session).await?;
-        self.meta.ensure(&mut session).await?;
         let exists = self.evict(&mut session, request, "").await?.is_some();
         if exists {
             self.drop_helper_tables(&mut session, &request.job).await?;

@@ -413,14 +413,13 @@ impl Assembler {
         if !self.maps.is_in_schema(table_id, &self.meta_schema, self.scope.is_folding()) {
             return None;
         }
-        let changes = rows_event::changes(event_kind, body, &origin_mark::PROGRESS_TABLE).ok()?;
+        let changes = origin_mark::ProgressChanges::decode(event_kind, body)?;
         if let Some(job) = &self.reverse_job {
-            self.ready
-                .extend(origin_mark::progress_of(job, &changes).map(ReaderEvent::Acknowledged));
+            self.ready.extend(changes.progress_of(job).map(ReaderEvent::Acknowledged));
         }
         let open = self.open.as_mut()?;
-        open.origin = origin_mark::origin_of(&changes)?;
-        let is_front_mark = matches!(changes[..], [Change::Insert { .. }]) && !open.origin.is_local();
+        open.origin = changes.origin()?;
+        let is_front_mark = changes.is_insert() && !open.origin.is_local();
         is_front_mark.then(|| ReaderEvent::Origin(open.origin.clone()))
     }
 

@@ -165,8 +165,11 @@ fn ghost_table(scope: &Scope, map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>
 
 /// Returns peer's progress table; `None` if the map describes a different table.
 fn progress_table(map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>> {
-    let table = (map.table == origin_mark::TABLE_NAME).then(|| Arc::clone(&origin_mark::PROGRESS_TABLE))?;
-    check(&table.schema, map).is_ok().then_some(table)
+    if map.table != origin_mark::TABLE_NAME {
+        return None;
+    }
+    let mut tables = origin_mark::PROGRESS_TABLES.iter();
+    tables.find(|table| check(&table.schema, map).is_ok()).cloned()
 }
 
 /// Returns the table name from the body of a TABLE_MAP event.

@@ -494,6 +494,14 @@ impl MysqlSink {
         }
     }
 
+    pub fn target_role(&self) -> TargetRole {
+        if self.has_loop_guard {
+            TargetRole::Active
+        } else {
+            TargetRole::Replica
+        }
+    }
+
     /// Returns what these settings say about rows that the job finds within a table's boundary.
     pub fn history_of_existing_rows(&self) -> RowHistory {
         RowHistory {

@@ -1,0 +1,237 @@
+//! Upgrades a meta schema that an earlier release has created (docs/algorithms/upgrade.md#meta-schema).
+//!
+//! `peer_upgrade` plans the steps and converts the documents; this module reads the facts and executes. A user lock lets one peer at
+//! a time do so. `settle_contracts` is the last step, which each job's owner takes under its fence.
+
+use std::time::Duration;
+
+use peer_flow::crash_point;
+use peer_replication::ids::{Epoch, Incarnation, JobId, JobName};
+use peer_replication::job::MysqlSink;
+use peer_schema::quote;
+use peer_schema::stable_hash::{hash64, hex256};
+use peer_schema::table::TableSchema;
+use peer_upgrade::meta_schema::MetaStep;
+use peer_upgrade::table::{self, PROVISIONAL_FIELD};
+use serde_json::{Value, json};
+use tracing::{info, warn};
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::session_settings::SessionPurpose;
+use crate::sink::ownership::meta::{Meta, job_condition};
+use crate::sink::ownership::progress_store::{self, DEFINITIONS_BYTES_MAX};
+use crate::sink::ownership::registered_session;
+
+/// How long to wait for another peer's upgrade before the caller retries. Most upgrades take less than a second.
+const LOCK_WAIT: Duration = Duration::from_secs(5);
+
+/// Creates the schema if it is missing, and upgrades it if it is not current. The CREATE privilege is not needed for a schema that
+/// peers of format 5 or later have created.
+pub(crate) async fn ensure(session: &mut Session, meta: &Meta) -> Result<(), Error> {
+    match meta.facts(session).await? {
+        None => meta.create(session).await,
+        Some(facts) if facts.is_current() => Ok(()),
+        Some(_) => run(session, meta).await,
+    }
+}
+
+/// Returns whether the schema exists. It is upgraded only if it could not be read otherwise.
+pub(crate) async fn open(session: &mut Session, meta: &Meta) -> Result<bool, Error> {
+    let Some(facts) = meta.facts(session).await? else {
+        return Ok(false);
+    };
+    if !facts.is_readable() {
+        session.configure(SessionPurpose::Control).await?;
+        run(session, meta).await?;
+    }
+    Ok(true)
+}
+
+async fn run(session: &mut Session, meta: &Meta) -> Result<(), Error> {
+    let lock = format!("peer-upgrade.{}", &hex256(meta.schema().as_bytes())[..32]);
+    if !session.get_lock(&lock, LOCK_WAIT).await? {
+        return Err(waiting(meta, "another peer to upgrade it", "No action needed."));
+    }
+    let outcome = execute_plan(session, meta).await;
+    // The session may return to a pool, where it must hold nothing.
+    let released = session.execute(format!("ROLLBACK; DO RELEASE_LOCK('{lock}')")).await;
+    outcome.and(released.map(drop))
+}
+
+async fn execute_plan(session: &mut Session, meta: &Meta) -> Result<(), Error> {
+    // The holder of the lock may have done some or all of the work.
+    let Some(facts) = meta.facts(session).await? else {
+        return meta.create(session).await;
+    };
+    let steps = facts.plan(meta.schema()).map_err(|error| meta.refusal(&error))?;
+    for step in &steps {
+        execute(session, meta, step).await?;
+        crash_point::pass(&format!(
+            "upgrade-meta-schema-{:x}",
+            hash64(&[format!("{} {step:?}", session.address()).as_bytes()])
+        ));
+    }
+    if !steps.is_empty() {
+        info!(schema = meta.schema(), server = session.address(), "upgraded the meta schema");
+    }
+    Ok(())
+}
+
+async fn execute(session: &mut Session, meta: &Meta, step: &MetaStep) -> Result<(), Error> {
+    match step {
+        MetaStep::AwaitOlderPeers(query) => match session.first::<String>(query).await? {
+            Some(peer) => Err(waiting(
+                meta,
+                &format!("peer {peer} to stop using it with an older version"),
+                "stop or upgrade that peer; its version cannot share the schema with this one",
+            )),
+            None => Ok(()),
+        },
+        MetaStep::KillSessions(query) => {
+            for id in session.rows::<u64>(query).await? {
+                registered_session::kill(session, id).await?;
+            }
+            Ok(())
+        }
+        MetaStep::Execute(sql) => session.execute(sql).await.map(drop),
+        MetaStep::CreateMissingTables => meta.create_tables(session).await,
+        MetaStep::ConvertDocuments => {
+            let jobs = format!("SELECT DISTINCT job, incarnation FROM {}", meta.table("table_definition"));
+            for (name, incarnation) in session.rows::<(String, u64)>(jobs).await? {
+                let job = JobId::new(JobName(name), Incarnation(incarnation));
+                session.execute("BEGIN").await?;
+                convert_documents(session, meta, &job).await?;
+                session.execute("COMMIT").await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+fn waiting(meta: &Meta, awaited: &str, fix: &str) -> Error {
+    Error::waiting(
+        format!("schema {}", meta.schema()),
+        awaited,
+        "a meta schema in the current format",
+        fix,
+    )
+}
+
+/// A document that cannot be converted is left as it is. It then stops its own job, and no other.
+async fn convert_documents(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+    for row in definitions(session, meta, job, "TRUE").await? {
+        match table::upgrade_definition(&row.definition) {
+            Ok(Some(converted)) => row.replace(session, meta, job, &converted).await?,
+            Ok(None) => {}
+            Err(error) => {
+                warn!(%job, %error, "cannot upgrade a table definition");
+                return Ok(());
+            }
+        }
+    }
+    let sql = format!("SELECT definition FROM {}", meta.job_rows("catalog", job));
+    let stored = session.first::<String>(sql).await?;
+    if let Some(mut catalog) = stored.and_then(|text| serde_json::from_str::<Value>(&text).ok()) {
+        match table::upgrade_catalog(&mut catalog) {
+            Ok(()) => drop(
+                session
+                    .execute(progress_store::json_statement(meta, job, "catalog", &catalog))
+                    .await?,
+            ),
+            Err(error) => warn!(%job, %error, "cannot upgrade a catalog"),
+        }
+    }
+    if !session
+        .exists(format!("SELECT 1 FROM {}", meta.job_rows("scope", job)))
+        .await?
+    {
+        let tables = progress_store::read_tables(session, meta, job).await?;
+        let scope = table::derive_scope(&tables).map_err(|error| meta.refusal(&error))?;
+        session
+            .execute(progress_store::json_statement(meta, job, "scope", &scope))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Completes the contracts that an upgrade has left provisional. Nothing is written unless the job still has `epoch`.
+pub(crate) async fn settle_contracts(
+    session: &mut Session,
+    meta: &Meta,
+    (job, epoch): (&JobId, Epoch),
+    sink: &MysqlSink,
+) -> Result<(), Error> {
+    let rows = definitions(
+        session,
+        meta,
+        job,
+        &format!("INSTR(definition, '\"{PROVISIONAL_FIELD}\":true')"),
+    )
+    .await?;
+    if rows.is_empty() {
+        return Ok(());
+    }
+    session.execute("BEGIN").await?;
+    let settling = async {
+        let fence = format!(
+            "SELECT 1 FROM {} AND epoch = {epoch} LOCK IN SHARE MODE",
+            meta.job_rows("fence", job)
+        );
+        if !session.exists(fence).await? {
+            return Err(Error::FenceLost {
+                held: epoch,
+                found: None,
+            });
+        }
+        let has_copied = session
+            .exists(format!("SELECT 1 FROM {} LIMIT 1", meta.job_rows("copy", job)))
+            .await?;
+        for row in rows {
+            let mut table: TableSchema = progress_store::parse_definition(session, &row.definition)?;
+            table::settle_contract(&mut table, sink, has_copied);
+            row.replace(session, meta, job, &json!(table).to_string()).await?;
+        }
+        Ok(())
+    };
+    let outcome = settling.await;
+    let ended = session.execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
+    crash_point::pass("upgrade-contracts");
+    outcome.and(ended.map(drop))
+}
+
+/// A row of `table_definition`.
+struct DefinitionRow {
+    schema: String,
+    table: String,
+    commit_seq: u64,
+    definition: String,
+}
+
+impl DefinitionRow {
+    async fn replace(&self, session: &mut Session, meta: &Meta, job: &JobId, definition: &str) -> Result<(), Error> {
+        let sql = format!(
+            "UPDATE {} SET definition = {} WHERE {} AND schema_name = {} AND table_name = {} AND commit_seq = {}",
+            meta.table("table_definition"),
+            quote::text(definition),
+            job_condition(job),
+            quote::text(&self.schema),
+            quote::text(&self.table),
+            self.commit_seq
+        );
+        session.execute(sql).await.map(drop)
+    }
+}
+
+async fn definitions(session: &mut Session, meta: &Meta, job: &JobId, condition: &str) -> Result<Vec<DefinitionRow>, Error> {
+    let job_rows = meta.job_rows("table_definition", job);
+    let sql = format!("SELECT schema_name, table_name, commit_seq, definition FROM {job_rows} AND {condition}");
+    let rows = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
+    let row = |(schema, table, commit_seq, definition)| DefinitionRow {
+        schema,
+        table,
+        commit_seq,
+        definition,
+    };
+    Ok(rows.into_iter().map(row).collect())
+}
