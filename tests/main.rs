@@ -28,4 +28,5 @@ mod support;
 mod transforms;
 mod transport;
 mod tutorials;
+mod upgrade;
 mod verify;
