@@ -2,7 +2,7 @@
 """Divides the end-to-end tests between the gate (.ci/run) and the second stage (.ci/nightly).
 
     .ci/stages.py filter gate|nightly   print the nextest filter of a stage; each is the complement of the other
-    .ci/stages.py record REPORT...      update the durations from nextest's JUnit reports of `--run-ignored only` runs
+    .ci/stages.py record REPORT...      update the durations from nextest's JUnit reports
     .ci/stages.py slowest               print the ten slowest tests, and the size of each stage
 
 The gate takes as many tests as fit in its budget, and gives every file the same share of it. A test without a recorded
@@ -68,14 +68,15 @@ def nightly_filter() -> str:
 
 
 def record(reports: list[str]) -> None:
-    """Updates the tests that have passed, and forgets those that no longer exist."""
+    """Updates the tests that have passed. Keeps only those that exist and are marked `#[ignore]`: `scripts/test` runs the others."""
     durations = read_durations()
     for report in reports:
         for case in ElementTree.parse(report).iter("testcase"):
             if case.find("failure") is None and case.find("error") is None:
                 durations[case.attrib["name"]] = float(case.attrib["time"])
-    words = {word for path in (ROOT / "tests").rglob("*.rs") for word in re.findall(r"\w+", path.read_text())}
-    existing = sorted(name for name in durations if name.rpartition("::")[2] in words)
+    sources = "".join(path.read_text() for path in (ROOT / "tests").rglob("*.rs"))
+    ignored = set(re.findall(r"#\[ignore\b.*\n(?:\s*#\[.*\n)*\s*(?:async )?fn (\w+)", sources))
+    existing = sorted(name for name in durations if name.rpartition("::")[2] in ignored)
     DURATIONS.write_text("".join(f"{name}\t{durations[name]:.1f}\n" for name in existing))
 
 
