@@ -3,6 +3,8 @@
 //! Parsed by clap and executed by `run`. Each peer command defines its arguments in its own file (`commands`). A usage error
 //! exits with code 2.
 
+use std::path::PathBuf;
+
 use clap::{Arg, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -122,6 +124,9 @@ pub enum CliCommand {
     Help {
         /// A command, optionally followed by its subcommand
         command: Vec<String>,
+        /// Write the man pages of all commands into this folder instead. The packages are built with this
+        #[arg(long, hide = true, value_name = "FOLDER", conflicts_with = "command")]
+        man_pages: Option<PathBuf>,
     },
     /// Any other word.
     #[command(external_subcommand)]

@@ -17,6 +17,7 @@ mod input;
 mod keygen;
 mod login;
 mod logs;
+mod man_pages;
 mod mirror;
 mod option_files;
 mod output;

@@ -15,8 +15,8 @@ use crate::cli::input::read_file;
 use crate::cli::output::{is_confirmed, print_view};
 use crate::cli::secret;
 use crate::cli::{
-    completions, create_accounts, elect, logs, prepare_switch, promote, rejoin, resync, snapshot, watch, watch_job, watch_switch,
-    watch_verification,
+    completions, create_accounts, elect, logs, man_pages, prepare_switch, promote, rejoin, resync, snapshot, watch, watch_job,
+    watch_switch, watch_verification,
 };
 use crate::commands::access::token::TokensView;
 use crate::commands::arguments::read_job;
@@ -80,8 +80,11 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
         CliCommand::Join { seeds, flags } => node::run(&Mode::Join { seeds: seeds.clone() }, flags)?,
         CliCommand::Completions { jobs: true, .. } => terminal::print(&completions::job_names(&Client::new(&cli.peer)?)?),
         CliCommand::Completions { shell, .. } => terminal::print(&completions::script(*shell)),
-        CliCommand::Help { command } if command.is_empty() => terminal::print(&definition().render_help().to_string()),
-        CliCommand::Help { command } => terminal::print(&help::details(definition(), command)?),
+        CliCommand::Help {
+            man_pages: Some(folder), ..
+        } => man_pages::write(folder)?,
+        CliCommand::Help { command, .. } if command.is_empty() => terminal::print(&definition().render_help().to_string()),
+        CliCommand::Help { command, .. } => terminal::print(&help::details(definition(), command)?),
         CliCommand::Other(words) => {
             let word = words.first().map(String::as_str).unwrap_or_default();
             return Err(help::no_such_command(word, &definition()));

@@ -4,6 +4,7 @@ mod config_errors;
 mod dtle;
 mod invalid_input;
 mod listeners;
+mod man_pages;
 mod openapi;
 mod plan;
 mod web_page;
