@@ -96,6 +96,17 @@ need_unpacked() (
     dpkg-deb -x "$scratch"/*.deb "$scratch/root" && mv -T "$scratch/root" "$destination"
 )
 
+# need_node_packages FOLDER NAME@VERSION…: installs npm packages into FOLDER/node_modules, and puts Node.js on PATH.
+need_node_packages() {
+    local folder=$1 && shift
+    need_program nodejs 24.16.0
+    [[ ! -f $folder/complete || $(<"$folder/complete") != "$*" ]] || return 0
+    say "Downloading $* from npm into $folder"
+    mkdir -p "$folder"
+    flock "$folder" npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error "$@" >&2
+    printf '%s\n' "$*" >"$folder/complete"
+}
+
 need_nextest() { need_program cargo-nextest 0.9.132; }
 
 need_rumdl() {
