@@ -16,6 +16,7 @@ mod ddl;
 mod differential;
 mod environment;
 mod filters;
+mod interface;
 mod jobs;
 mod kafka;
 mod monitoring;
