@@ -3,6 +3,7 @@
 //! A test plays the reader: it chooses the machine for each step, and does what the prose between the steps says. It fails unless it
 //! has run or explicitly skipped every step. Each test has private servers, so schemas and accounts keep their documented names.
 
+mod admin_shell;
 mod databases;
 mod first_day;
 mod lost_site;

@@ -1,9 +1,15 @@
 //! README.md, and docs/guides/copy.md, which begins with the same commands.
 
+use std::fs;
+
+use super::admin_shell::provide_nc;
 use super::databases::{assert_equal, assert_replicates, await_count, execute, start_pair};
 use super::machine::Machine;
 use super::page::Page;
 use crate::support::servers::Server;
+
+const CLUSTER: Option<&str> = Some("How the cluster works");
+const INSTALL: Option<&str> = Some("Install");
 
 /// Runs both forms of `peer copy`. They are alternatives, so the target's schema is dropped after each.
 fn copy_schema_and_server(page: &mut Page, source: Server, target: Server) -> Machine {
@@ -31,11 +37,14 @@ fn copy_schema_and_server(page: &mut Page, source: Server, target: Server) -> Ma
 #[test]
 #[ignore = "needs MySQL"]
 fn readme_copies_a_schema_and_runs_a_first_job() {
-    let mut page = Page::open("README.md");
+    let mut page = Page::between("README.md", None, CLUSTER);
+    page.skip("scripts/demo", "builds the program; CI runs it as a separate step");
+    page.skip("scripts/test", "runs the test suite itself");
+
+    let mut page = Page::between("README.md", INSTALL, None);
     let (source, target) = start_pair();
     page.skip("cargo install", "builds the program under test");
     copy_schema_and_server(&mut page, source, target);
-    page.skip("shanghai", "a diagram");
 
     let mut shanghai = Machine::new("sh-1", &[("db1", source), ("db2", target)]);
     let mut beijing = Machine::new("bj-1", &[]);
@@ -44,7 +53,7 @@ fn readme_copies_a_schema_and_runs_a_first_job() {
     shanghai.copy_to(&beijing, "bj-1.key");
     let seed = shanghai.start_peer(&page.step("peer start").text, "data");
     beijing.substitute("sh-1.example:7420", &seed);
-    beijing.start_peer(&page.step("peer join").text, "data");
+    let joined = beijing.start_peer(&page.step("peer join").text, "data");
     shanghai.await_member("bj-1");
 
     shanghai.run(&page.step("peer init"));
@@ -56,8 +65,23 @@ fn readme_copies_a_schema_and_runs_a_first_job() {
     beijing.run(&page.step("peer status"));
     shanghai.run(&page.step("peer verify"));
 
-    page.skip("scripts/demo", "builds the program; CI runs it as a separate step");
-    page.skip("scripts/test", "runs the test suite itself");
+    shanghai.substitute("192.0.2.1:7420", &seed);
+    shanghai.substitute("198.51.100.1:7420", &joined);
+    show_the_cluster(&mut shanghai);
+    assert_replicates(source, target);
+}
+
+/// Runs the section on how the cluster works, which shows the cluster and the job that the reader creates further down.
+fn show_the_cluster(shanghai: &mut Machine) {
+    let mut page = Page::between("README.md", CLUSTER, INSTALL);
+    page.skip("shanghai", "a diagram");
+    let job = fs::read_to_string(shanghai.home.join("shop.toml")).unwrap();
+    shanghai.write("shop.toml", &format!("{job}\n{}\n", page.step("[[sink.constraint]]").text));
+    shanghai.await_success("peer submit shop.toml --update");
+    shanghai.await_success("peer show shop | grep -c 'beijing\\|20 MB/s' | grep -x 2");
+    provide_nc(shanghai);
+    shanghai.await_output(&page.step("peer members"));
+    shanghai.await_output(&page.step("echo jobs | nc"));
 }
 
 #[test]
