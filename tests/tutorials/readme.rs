@@ -74,7 +74,6 @@ fn readme_copies_a_schema_and_runs_a_first_job() {
 /// Runs the section on how the cluster works, which shows the cluster and the job that the reader creates further down.
 fn show_the_cluster(shanghai: &mut Machine) {
     let mut page = Page::between("README.md", CLUSTER, INSTALL);
-    page.skip("shanghai", "a diagram");
     let job = fs::read_to_string(shanghai.home.join("shop.toml")).unwrap();
     shanghai.write("shop.toml", &format!("{job}\n{}\n", page.step("[[sink.constraint]]").text));
     shanghai.await_success("peer submit shop.toml --update");
