@@ -117,8 +117,13 @@ fn cluster_continues(commit: &'static str) {
 /// The first release pinned no certificates, so the servers must still know its logins, as they do unless they are restarted.
 fn warm_login_caches(archive: &Archive) {
     for (role, user) in [("source", "reader"), ("target", "writer")] {
-        let url = format!("mysql://{user}:fixture-password@127.0.0.1:{}?prefer_socket=false", archive.port(role));
-        archive.runtime.block_on(async { Conn::from_url(url).await.unwrap().disconnect().await.unwrap() });
+        let url = format!(
+            "mysql://{user}:fixture-password@127.0.0.1:{}?prefer_socket=false",
+            archive.port(role)
+        );
+        archive
+            .runtime
+            .block_on(async { Conn::from_url(url).await.unwrap().disconnect().await.unwrap() });
     }
 }
 
@@ -163,10 +168,7 @@ fn assert_job_files_are_unchanged(archive: &Archive, peer: &ReleasedPeer) {
                 "file = \"/proc/self/cwd/writer.password\"",
                 &format!("secret = \"{job}-sink\""),
             );
-        // A stored job keeps the default that it was submitted with.
-        let has_older_default = !archive.is_since("8b387bcb") && !text.contains("group_transactions") && !text.contains("kafka");
-        let setting = if has_older_default { "apply.group_transactions = 1000\n" } else { "" };
-        fs::write(archive.folder.join(&file), format!("{setting}{text}")).unwrap();
+        fs::write(archive.folder.join(&file), text).unwrap();
         let submit = ["submit", &file, "--no-check"];
         assert_eq!(peer.json(&submit)["result"], "unchanged", "{job}");
     }

@@ -59,6 +59,7 @@ pub(crate) fn upgrade(document: &mut Value) -> Result<(), Unreadable> {
     if let Some(sink) = document.get_mut("sink") {
         convert_sink(sink, &name);
     }
+    remove_former_defaults(document);
     if let Some(verify) = document.get_mut("verify") {
         verify.set("mode", "continuous");
     }
@@ -72,6 +73,18 @@ pub(crate) fn upgrade(document: &mut Value) -> Result<(), Unreadable> {
     let spec = from_document(document).map_err(|error| Unreadable::damaged(format!("job {name}"), error.to_string()))?;
     *document = to_document(&spec);
     Ok(())
+}
+
+/// A job file that sets no group size must still equal its stored job, so such a job gets today's defaults.
+fn remove_former_defaults(document: &mut Value) {
+    let is_kafka = document["sink"]["kind"] == "kafka";
+    let Some(apply) = document.get_mut("apply") else { return };
+    if apply["group_transactions"] == if is_kafka { 10_000 } else { 1000 } {
+        apply.take_field("group_transactions");
+    }
+    if apply["group_bytes"] == 8 << 20 {
+        apply.take_field("group_bytes");
+    }
 }
 
 fn convert_placement(table: &mut Value) {
@@ -229,6 +242,15 @@ pub(crate) mod tests {
     fn unknown_field_is_refused_by_name() {
         let error = upgraded(|old| old["selection"] = json!({"rules": [{"schema": "s", "redact": ["card"]}]}));
         assert!(error.expect_err("is refused").to_string().contains("tables.redact"));
+    }
+
+    #[test]
+    fn former_default_becomes_the_current_one_and_another_value_stays() {
+        let group_size = |old_size: u64| {
+            let document = upgraded(|old| old["apply"]["group_transactions"] = json!(old_size)).expect("converts");
+            from_document(&document).expect("a job").apply.group_transactions
+        };
+        assert_eq!([group_size(1000), group_size(7)], [10_000, 7]);
     }
 
     #[test]
