@@ -3,7 +3,6 @@
 //! Only addresses and credentials are replaced, and the number of replicas of a Kafka topic, because the tests have one broker.
 
 use std::fs;
-use std::time::Duration;
 
 use peer::config::job::parse_job;
 use serde_json::{Value, json};
@@ -86,19 +85,15 @@ fn kafka_examples_do_what_they_say() {
             sites.run(SHANGHAI, "grants job.toml --apply=source", "");
             sites.run(SHANGHAI, "submit job.toml --wait", "");
             sites.execute(sites.source, &[INSERT]);
-            until(
-                &format!("{topic} has a record with {expected:?}"),
-                Duration::from_secs(30),
-                || {
-                    let records = sites.runtime.block_on(broker.read(topic));
-                    let has_all = |record: &Value| {
-                        expected
-                            .iter()
-                            .all(|(field, value)| record.pointer(field) == Some(&json!(value)))
-                    };
-                    records.iter().any(|record| has_all(&record.value)).then_some(())
-                },
-            );
+            until(&format!("{topic} has a record with {expected:?}"), || {
+                let records = sites.runtime.block_on(broker.read(topic));
+                let has_all = |record: &Value| {
+                    expected
+                        .iter()
+                        .all(|(field, value)| record.pointer(field) == Some(&json!(value)))
+                };
+                records.iter().any(|record| has_all(&record.value)).then_some(())
+            });
             sites.replace_cluster();
             sites.execute(sites.source, &["DROP DATABASE shop", "DROP USER repl"]);
         }
@@ -137,7 +132,7 @@ impl MysqlRun {
     fn continuous_verification(&self, text: &str) {
         self.plain(text);
         let beijing = self.sites.peers.peer(BEIJING);
-        until("a changed row has been compared", Duration::from_secs(30), || {
+        until("a changed row has been compared", || {
             self.on_source(&["UPDATE shop.orders SET total = total + 1 WHERE id = 4"]);
             let metrics = scrape(beijing);
             let compared = metrics.get("peer_verify_changed_rows_total{task=\"shop/sink\"}")?;
@@ -181,7 +176,7 @@ impl MysqlRun {
     fn one_off_copy(&self, text: &str) {
         self.submit(text);
         self.await_target("SELECT id FROM shop_staging.orders ORDER BY id", &["1", "2", "3"]);
-        until("the job is done", Duration::from_secs(30), || {
+        until("the job is done", || {
             let status = self.sites.peers.any().status("shop-copy").ok()?;
             (status["state"] == "done").then_some(())
         });

@@ -2,8 +2,6 @@
 //!
 //! `openapi.json` lacks the commands that run without a peer, and cannot tell that an optional field is no longer sent.
 
-use std::time::Duration;
-
 use itertools::Itertools;
 use peer_flow::metrics::COUNTERS;
 use regex::Regex;
@@ -88,24 +86,20 @@ fn exit_codes_json_fields_and_metrics_are_kept() {
     let (mut outputs, mut metrics) = (Facts::new(), failure_counters());
     observe(SETUP, &mut outputs);
     let mut missing = Vec::new();
-    until(
-        "the queries and the scrapes have all that was released",
-        Duration::from_secs(30),
-        || {
-            sites.execute(sites.source, &["UPDATE shop.orders SET total = total + 1"]);
-            observe(QUERIES, &mut outputs);
-            metrics.extend(scrape(&sites));
-            let now = missing_facts(&outputs, &metrics);
-            if now != missing {
-                eprintln!("still missing, unless CHANGELOG.md announces them: {now:#?}");
-                missing = now;
-            }
-            missing.is_empty().then_some(())
-        },
-    );
+    until("the queries and the scrapes have all that was released", || {
+        sites.execute(sites.source, &["UPDATE shop.orders SET total = total + 1"]);
+        observe(QUERIES, &mut outputs);
+        metrics.extend(scrape(&sites));
+        let now = missing_facts(&outputs, &metrics);
+        if now != missing {
+            eprintln!("still missing, unless CHANGELOG.md announces them: {now:#?}");
+            missing = now;
+        }
+        missing.is_empty().then_some(())
+    });
     observe(TEARDOWN, &mut outputs);
     sites.peers.peer(BEIJING).signal("KILL");
-    until("a command finds no peer", Duration::from_secs(30), || {
+    until("a command finds no peer", || {
         (sites.output(BEIJING, "members", "").status.code() == Some(3)).then_some(())
     });
     assert_all_keep("outputs.txt", &outputs);

@@ -4,7 +4,6 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use tokio::runtime::Runtime;
@@ -99,7 +98,7 @@ impl Sites {
 
     /// Waits until a query returns these rows.
     pub fn await_rows(&self, server: Server, query: &str, expected: &[&str]) {
-        until(&format!("{query} returns {expected:?}"), Duration::from_secs(30), || {
+        until(&format!("{query} returns {expected:?}"), || {
             (self.column(server, query) == expected).then_some(())
         });
     }
