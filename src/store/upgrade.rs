@@ -136,16 +136,10 @@ fn upgrade_secret(secrets: &SecretStore, name: &str, upgrade: &SecretUpgrade) ->
     let existing = secrets.list()?.into_iter().find(|secret| secret.name == name);
     match (upgrade, existing) {
         (SecretUpgrade::AllowWriting, Some(secret)) if !secret.policy.uses().contains(&SecretUse::Write) => {
-            if let Some(problem) = secret.problem {
-                warn!(
-                    secret = name,
-                    error = problem,
-                    "cannot upgrade a secret; allow it to write with `peer secret allow`"
-                );
-                return Ok(());
+            // The folder may be read-only. The job then says which use it lacks.
+            if let Err(error) = secrets.allow(name, &[SecretUse::Write], &[]) {
+                warn!(secret = name, %error, "cannot upgrade a secret; allow it to write with `peer secret allow`");
             }
-            back_up(&secrets.file_of(name)?)?;
-            secrets.allow(name, &[SecretUse::Write], &[])?;
         }
         (
             SecretUpgrade::Create {

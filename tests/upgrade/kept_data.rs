@@ -69,6 +69,37 @@ fn p25_old_source_of_a_promoted_standby_rejoins() {
     );
 }
 
+/// The three oldest releases hashed a definition in other ways, so the journal cannot tell whether their statement has run.
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_begun_exchange_of_column_names_runs_despite_an_old_hash() {
+    let archive = Archive::unpack("8e7c427", "cluster");
+    archive.start_servers();
+    warm_login_caches(&archive);
+    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+    archive.sql(
+        "source",
+        "ALTER TABLE shop.orders ADD a INT DEFAULT 1, ADD b INT DEFAULT 1; UPDATE shop.orders SET b = 2",
+    );
+    await_caught_up(&archive, &peers[0], "source", "shop");
+    drop(peers);
+
+    let exchange = "ALTER TABLE shop.orders RENAME COLUMN a TO b, RENAME COLUMN b TO a";
+    let executed = archive.sql("source", &format!("{exchange}; SELECT @@gtid_executed"));
+    let gtid = format!("{}:{}", &executed[..36], executed.rsplit('-').next().unwrap());
+    archive.sql(
+        "target",
+        &format!(
+            "SET sql_log_bin = 0; DELETE FROM peer_meta.ddl_journal WHERE job = 'shop'; \
+             INSERT INTO peer_meta.ddl_journal (job, incarnation, commit_seq, gtid, statement, state, before_hash, after_hash) \
+             SELECT job, incarnation, commit_seq, '{gtid}', '{exchange}', 'intent', 'old', 'old' FROM peer_meta.progress WHERE job = 'shop'"
+        ),
+    );
+    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+    await_caught_up(&archive, &peers[0], "source", "shop");
+    assert_eq!(archive.sql("target", "SELECT DISTINCT a, b FROM shop.orders"), "2\t1");
+}
+
 fn has_two_members(peer: &ReleasedPeer) -> Option<Value> {
     let members = peer.try_json(&["members"]).ok()?;
     let live = members["members"]

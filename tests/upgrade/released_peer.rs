@@ -159,6 +159,10 @@ impl ReleasedPeer {
                 return Ok(status);
             }
             assert_ne!(status["state"], "failed", "{:#}", status["problem"]);
+            // So many kills in a row look like a job that crashes its peers. A restart is the advice for that.
+            if status["problem"].to_string().contains("start delayed") {
+                drop(self.cli(&["restart", job]));
+            }
             Err(Pending::job(&status))
         })
     }

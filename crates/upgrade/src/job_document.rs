@@ -59,7 +59,7 @@ pub(crate) fn upgrade(document: &mut Value) -> Result<(), Unreadable> {
     if let Some(sink) = document.get_mut("sink") {
         convert_sink(sink, &name);
     }
-    remove_former_defaults(document);
+    replace_former_defaults(document);
     if let Some(verify) = document.get_mut("verify") {
         verify.set("mode", "continuous");
     }
@@ -76,14 +76,16 @@ pub(crate) fn upgrade(document: &mut Value) -> Result<(), Unreadable> {
 }
 
 /// A job file that sets no group size must still equal its stored job, so such a job gets today's defaults.
-fn remove_former_defaults(document: &mut Value) {
-    let is_kafka = document["sink"]["kind"] == "kafka";
-    let Some(apply) = document.get_mut("apply") else { return };
-    if apply["group_transactions"] == if is_kafka { 10_000 } else { 1000 } {
-        apply.take_field("group_transactions");
-    }
-    if apply["group_bytes"] == 8 << 20 {
-        apply.take_field("group_bytes");
+fn replace_former_defaults(document: &mut Value) {
+    let defaults: &[(&str, u64, u64)] = if document["sink"]["kind"] == "kafka" {
+        &[("group_transactions", 10_000, 100_000), ("group_bytes", 8 << 20, 64 << 20)]
+    } else {
+        &[("group_transactions", 1000, 10_000)]
+    };
+    for &(key, former, present) in defaults {
+        if document["apply"][key] == former {
+            document["apply"].set(key, present);
+        }
     }
 }
 

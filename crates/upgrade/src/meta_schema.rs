@@ -22,6 +22,9 @@ const FORMER_COMMENTS: [&str; 2] = ["peer-meta v1", "peer-meta version 2"];
 /// Tables that only a schema of formats 1 to 4 has.
 pub const FORMER_TABLES: [&str; 5] = ["beat", "copied_object", "ddl", "shape", "version"];
 
+/// The present and the former name of the table of definitions. Both have the columns that say which job writes to which table.
+pub const DEFINITION_TABLES: [&str; 2] = ["table_definition", "shape"];
+
 /// The number of columns that `progress` had in formats 1 and 2. They are its first columns, and a binary log may still have such rows.
 pub const FORMER_PROGRESS_COLUMNS: usize = 12;
 
@@ -237,11 +240,6 @@ impl MetaFacts {
         }
         statements.extend(CHANGES.iter().filter_map(|changes| self.alteration(schema, changes)));
         statements.push(format!("UPDATE {} SET {COPY_STATES}", table("copy")));
-        // These statements have not run. Their hashes may be of an older kind, so the job plans them again, and asks again.
-        statements.push(format!(
-            "DELETE FROM {} WHERE state = 'intent' AND (after_hash LIKE 'asked %' OR after_hash = 'refused')",
-            table("ddl_journal")
-        ));
         if self.columns.contains_key("version") {
             statements.push(format!("DROP TABLE {}", table("version")));
         }

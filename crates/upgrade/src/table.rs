@@ -89,8 +89,8 @@ pub fn upgrade_definition(stored: &str) -> Result<Option<String>, Unreadable> {
     Ok(Some(converted.to_string()))
 }
 
-/// Replaces a provisional contract. `has_copied` says whether the job began with a copy, which required empty tables unless its
-/// settings say otherwise.
+/// Replaces a provisional contract. `has_copied` says whether the job has copied this table, which it does only into an empty one
+/// unless its settings say otherwise.
 pub fn settle_contract(table: &mut TableSchema, sink: &MysqlSink, has_copied: bool) {
     let existing = sink.history_of_existing_rows();
     let contract = table.contract().into_owned();
@@ -133,7 +133,11 @@ pub fn upgrade_catalog(catalog: &mut Value) -> Result<(), Unreadable> {
 pub fn derive_scope(tables: &[TableSchema]) -> Result<JobScope, Unreadable> {
     let rules: Vec<Value> = tables.iter().map(rule_of).collect();
     let skipped = tables.iter().find_map(|table| Some(table.map.as_ref()?.skip.clone()));
-    let scope = json!({"selection": {"rules": rules, "skip": skipped.unwrap_or_default()}});
+    // A job that only names its tables has the first form, and must find its own scope equal to the stored one.
+    let scope = match skipped {
+        None => json!({ "tables": rules }),
+        Some(skipped) => json!({"selection": {"rules": rules, "skip": skipped}}),
+    };
     JobScope::deserialize(scope).map_err(|error| Unreadable::json("the mapping of a table", &error))
 }
 

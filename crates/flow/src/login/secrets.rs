@@ -541,7 +541,7 @@ impl SecretStore {
     }
 
     /// Returns the path of a secret's file. A valid name has no dots or slashes, so the path cannot escape the folder.
-    pub fn file_of(&self, name: &str) -> Result<PathBuf, SecretError> {
+    fn file_of(&self, name: &str) -> Result<PathBuf, SecretError> {
         if !is_name(name) {
             let fix = format!("a name of {NAME_FORM}");
             return Err(unusable(Path::new(name), "this is not a valid secret name", fix));

@@ -14,6 +14,7 @@ use peer_replication::scope::RowSubset;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
+use peer_upgrade::meta_schema::DEFINITION_TABLES;
 
 use crate::connector::Connector;
 use crate::error::Error;
@@ -55,11 +56,13 @@ pub(crate) async fn on_target(
         } else {
             "TRUE".to_owned()
         };
-        found.extend(
-            writers_in_schema(session, &tables, schema, is_ours, &others)
-                .await
-                .unwrap_or_default(),
-        );
+        // A schema is upgraded only when one of its jobs runs.
+        for definitions in DEFINITION_TABLES.map(|table| quote::qualified(schema, table)) {
+            if let Some(writers) = writers_in_schema(session, &tables, &definitions, is_ours, &others).await {
+                found.extend(writers);
+                break;
+            }
+        }
     }
     Ok(found)
 }
@@ -87,7 +90,8 @@ pub(crate) async fn upstream(
                 )
             },
         );
-        for writer in writers_in_schema(session, &tables, schema, true, &jobs)
+        let definitions = quote::qualified(schema, "table_definition");
+        for writer in writers_in_schema(session, &tables, &definitions, true, &jobs)
             .await
             .unwrap_or_default()
         {
@@ -125,16 +129,15 @@ pub(super) async fn meta_schemas(session: &mut Session) -> Result<Vec<String>, E
 }
 
 /// Returns the jobs that one meta schema records as writers of these tables; `None` if this account may not read the schema.
-/// `jobs` is an SQL condition on the column `job`.
+/// `definitions` is the quoted name of its table of definitions, and `jobs` is an SQL condition on the column `job`.
 async fn writers_in_schema(
     session: &mut Session,
     tables: &[&TableName],
-    schema: &str,
+    definitions: &str,
     is_ours: bool,
     jobs: &str,
 ) -> Option<Vec<OverlappingTable>> {
-    let quoted = quote::qualified(schema, "table_definition");
-    let sql = format!("SELECT job, schema_name, table_name, {TARGET_NAME} FROM {quoted} WHERE {jobs}");
+    let sql = format!("SELECT job, schema_name, table_name, {TARGET_NAME} FROM {definitions} WHERE {jobs}");
     let rows = session.rows::<(String, String, String, String)>(sql).await.ok()?;
     let wanted: HashSet<String> = tables.iter().map(|table| table.to_string().to_lowercase()).collect();
     let mut writers = Vec::new();
@@ -143,7 +146,7 @@ async fn writers_in_schema(
             continue;
         }
         let sql = format!(
-            "SELECT definition FROM {quoted} WHERE job = {} AND schema_name = {} AND table_name = {} LIMIT 1",
+            "SELECT definition FROM {definitions} WHERE job = {} AND schema_name = {} AND table_name = {} LIMIT 1",
             quote::text(&job),
             quote::text(&source_schema),
             quote::text(&source_table)

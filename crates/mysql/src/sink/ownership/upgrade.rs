@@ -3,6 +3,7 @@
 //! `peer_upgrade` plans the steps and converts the documents; this module reads the facts and executes. A user lock lets one peer at
 //! a time do so. `settle_contracts` is the last step, which each job's owner takes under its fence.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use peer_flow::crash_point;
@@ -184,11 +185,11 @@ pub(crate) async fn settle_contracts(
                 found: None,
             });
         }
-        let has_copied = session
-            .exists(format!("SELECT 1 FROM {} LIMIT 1", meta.job_rows("copy", job)))
-            .await?;
+        let copied = format!("SELECT schema_name, table_name FROM {}", meta.job_rows("copy", job));
+        let copied: HashSet<(String, String)> = session.rows(copied).await?.into_iter().collect();
         for row in rows {
             let mut table: TableSchema = progress_store::parse_definition(session, &row.definition)?;
+            let has_copied = copied.contains(&(row.schema.clone(), row.table.clone()));
             table::settle_contract(&mut table, sink, has_copied);
             row.replace(session, meta, job, &json!(table).to_string()).await?;
         }
