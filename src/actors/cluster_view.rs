@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use peer_cluster::health::{JobSummary, ObservedLags};
 use peer_cluster::job_table::{JobRecord, TaskBrief};
-use peer_cluster::membership::member::Roster;
+use peer_cluster::membership::member::{Member, Roster};
 use peer_replication::ids::{JobName, NodeId};
 use peer_replication::job::Task;
 
@@ -42,6 +42,11 @@ impl ClusterView {
         self.facts
             .iter()
             .any(|peer| peer.id == *id && peer.leaving == Some(Departure::Permanent))
+    }
+
+    /// Returns the members that run or may return, including those that were stopped by a signal or for a restart.
+    pub fn remaining_members(&self) -> impl Iterator<Item = &Member> {
+        self.roster.iter().filter(|member| !self.has_left_permanently(&member.id))
     }
 
     /// Returns the number of live peers, including this one.

@@ -8,9 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peer_cluster::job_table::JobRecord;
 use peer_cluster::ownership::FirstSync;
-use peer_cluster::record_admission;
 use peer_cluster::supervision::PeerStage;
 use peer_flow::disk::{RelayFolder, SpillFolder};
 use peer_flow::metrics::Metrics;
@@ -488,14 +486,9 @@ fn start_job_table(
     supervisor: &Supervisor,
     pushing: &LoopGroup,
 ) -> Result<JobTable, CommandError> {
-    let mut records = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.diagnostic()))?;
-    let now_us = me.wall_ms().saturating_mul(1000);
-    records.retain(|record| {
-        let checked = record_admission::validate(record, now_us);
-        checked
-            .inspect_err(|error| warn!(%error, "ignoring an invalid job record"))
-            .is_ok()
-    });
+    let records = store
+        .load_valid_jobs(me.wall_ms().saturating_mul(1000))
+        .map_err(|error| refuse(error.diagnostic()))?;
     let (jobs, changed) = JobTable::start(JobTableArgs {
         node: me.node().clone(),
         name: me.name().to_owned(),

@@ -3,6 +3,8 @@
 //! The job table writes them after each merge and reads them once at startup. A record that cannot be decoded stops the
 //! peer, which would otherwise forget the job and its stops. This module does not merge records.
 
+use peer_cluster::job_table::JobRecord;
+use peer_cluster::record_admission;
 use peer_flow::disk::StoreError;
 use peer_replication::ids::JobName;
 use peer_upgrade::Unreadable;
@@ -23,6 +25,16 @@ impl Store {
                 .map_err(|error| self.unreadable(Unreadable::json(format!("the record of job {name}"), &error)))
         };
         self.read(all_jobs)?.into_iter().map(decode).collect()
+    }
+
+    /// Loads all records, and checks each as if another peer had sent it at `now_us`.
+    pub fn load_valid_jobs(&self, now_us: u64) -> Result<Vec<JobRecord>, StoreError> {
+        let records = self.load_jobs::<JobRecord>()?;
+        for record in &records {
+            record_admission::validate(record, now_us)
+                .map_err(|reason| self.unreadable(Unreadable::damaged(format!("the record of job {}", record.name), reason)))?;
+        }
+        Ok(records)
     }
 
     /// Durably stores several records in one atomic transaction.

@@ -42,6 +42,12 @@ fn unreadable_store_stops_the_peer_before_and_after_its_upgrade() {
                 "\"stops\"",
                 "the record of job settings cannot be read",
             ),
+            (
+                "job settings",
+                "\"vv\":{\"",
+                "\"vv\":{\"0",
+                "the record of job `settings` contradicts itself",
+            ),
             ("store_version", &version.to_string(), "99", "format 99"),
         ];
         let intact = fs::read(&store).unwrap();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools;
-use peer_cluster::membership::member::{Member, MemberState};
+use peer_cluster::membership::member::Member;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::settings::{known_settings, used_settings};
 use serde_json::Value;
@@ -22,15 +22,16 @@ pub fn announced() -> String {
     uncommon(known_settings()).iter().join(" ")
 }
 
-/// Checks a job's document before it enters the job table. A member that is down counts, because it may return and run the job.
+/// Checks a job's document before it enters the job table. `members` must include those that are down, because they may
+/// return and run the job.
 ///
 /// # Errors
 /// A member does not support one of its settings.
-pub fn require_support(document: &Value, roster: &[Member]) -> Result<(), Diagnostic> {
+pub fn require_support<'a>(document: &Value, members: impl IntoIterator<Item = &'a Member>) -> Result<(), Diagnostic> {
     let needed = uncommon(used_settings(document));
     let mut lacking = BTreeSet::new();
     let mut peers = Vec::new();
-    for member in roster.iter().filter(|member| member.state != MemberState::Left) {
+    for member in members {
         let announced = member.attributes.get(SETTINGS_ATTRIBUTE).map_or("", String::as_str);
         let mut missing = needed
             .iter()
@@ -66,6 +67,7 @@ fn uncommon(mut settings: BTreeSet<String>) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
+    use peer_cluster::membership::member::MemberState;
     use serde_json::json;
 
     use super::*;
@@ -90,10 +92,10 @@ mod tests {
             json!({"link": {"compression": "brotli"}}),
         ] {
             let with = |state| require_support(&document, &[new.clone(), member("old", state, None)]);
-            for state in [MemberState::Alive, MemberState::Dead] {
+            for state in [MemberState::Alive, MemberState::Dead, MemberState::Left] {
                 assert!(with(state).is_err_and(|error| error.to_string().contains("not supported by old")));
             }
-            assert_eq!(with(MemberState::Left), Ok(()));
+            assert_eq!(require_support(&document, [&new]), Ok(()));
         }
     }
 

@@ -15,7 +15,7 @@ pub enum Unreadable {
 }
 
 impl Unreadable {
-    pub(crate) fn damaged(object: impl Into<String>, reason: impl Into<String>) -> Self {
+    pub fn damaged(object: impl Into<String>, reason: impl Into<String>) -> Self {
         Self::Damaged {
             object: object.into(),
             reason: reason.into(),

@@ -210,9 +210,9 @@ impl RestoreSnapshot {
         snapshot
             .validate_records(peer.wall_ms().saturating_mul(1000))
             .map_err(CommandError::invalid)?;
-        let roster = peer.view().roster;
+        let view = peer.view();
         for entry in snapshot.records().iter().flat_map(|record| record.spec.values()) {
-            require_support(&entry.spec, &roster).map_err(CommandError::invalid)?;
+            require_support(&entry.spec, view.remaining_members()).map_err(CommandError::invalid)?;
         }
         if self.mirror {
             return mirror(peer, &snapshot).await;

@@ -267,7 +267,7 @@ impl Submit {
 
 /// Refuses a job definition that some member does not support, or that conflicts with the other jobs or the database groups.
 pub(super) fn check_references(peer: &PeerHandle, new: &Value) -> Result<(), CommandError> {
-    require_support(new, &peer.view().roster).map_err(CommandError::invalid)?;
+    require_support(new, peer.view().remaining_members()).map_err(CommandError::invalid)?;
     let fault = JobSpec::deserialize(new)
         .ok()
         .and_then(|spec| reference_fault(peer.jobs(), &spec));
