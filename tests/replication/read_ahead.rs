@@ -58,12 +58,11 @@ fn p1_job_reads_ahead_for_a_slow_disk() {
     let cluster = TestCluster::builder("slowdisk").one_peer().build();
     copy(&cluster, target);
     // The job detects a slow disk by timing lookups. A backlog lasts for only one such probe, which a busy processor can distort.
-    let mut backlogs = 0;
-    until("the job reads ahead", || {
-        catch_up(&cluster, target, backlogs);
-        backlogs += 1;
-        cluster.peers.any().log().contains(READS_AHEAD).then_some(())
-    });
+    let reads_ahead = |backlog| {
+        catch_up(&cluster, target, backlog);
+        cluster.peers.any().log().contains(READS_AHEAD)
+    };
+    assert!((0..3).any(reads_ahead));
 }
 
 #[test]

@@ -19,6 +19,7 @@ use peer_replication::job::{Compression, DurablePosition, ErrorReport, JobSpec, 
 use peer_replication::stream::{BinlogPosition, Item, Origin, SourceId, TransactionId, TransactionSet, TxnPart};
 use peer_schema::row::{Change, Row};
 use peer_schema::table::SchemaId;
+use support::control_clock::within;
 use support::endpoint::wire;
 use support::wait::{until_async, until_ready};
 use tokio::sync::watch;
@@ -457,10 +458,10 @@ async fn p9_rate_limited_link_reports_lag_until_the_last_row() {
         }
     }
     assert!(heard > ROWS / 2, "only {heard} rows were waited for with a heartbeat");
-    until_async("nothing is missing any more", async || {
+    let has_no_lag = until_async("nothing is missing any more", async || {
         link.meter.status().lag_ms.filter(|lag_ms| *lag_ms == 0)
-    })
-    .await;
+    });
+    within(Duration::from_secs(5), "a lag of zero", has_no_lag).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
