@@ -149,17 +149,22 @@ fn upgrade_secret(secrets: &SecretStore, name: &str, upgrade: &SecretUpgrade) ->
             },
             None,
         ) => {
-            if let Some(password) = local_password(password) {
-                let policy = SecretPolicy::new([*allowed], AllowedSchemas::default());
-                secrets.set(
-                    name,
-                    std::slice::from_ref(endpoint),
-                    &ServerTrust::default(),
-                    &policy,
-                    password,
-                )?;
-                info!(secret = name, "created a secret for a job's password");
-            }
+            let Some(password) = local_password(password) else {
+                warn!(
+                    "cannot read a job's password from {password:?}; if this machine may run the task, \
+                     run `peer secret set {name} --for {endpoint} --use {allowed}`"
+                );
+                return Ok(());
+            };
+            let policy = SecretPolicy::new([*allowed], AllowedSchemas::default());
+            secrets.set(
+                name,
+                std::slice::from_ref(endpoint),
+                &ServerTrust::default(),
+                &policy,
+                password,
+            )?;
+            info!(secret = name, "created a secret for a job's password");
         }
         (SecretUpgrade::AllowWriting | SecretUpgrade::Create { .. }, _) => {}
     }

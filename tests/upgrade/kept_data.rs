@@ -100,6 +100,26 @@ fn p25_begun_exchange_of_column_names_runs_despite_an_old_hash() {
     assert_eq!(archive.sql("target", "SELECT DISTINCT a, b FROM shop.orders"), "2\t1");
 }
 
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_password_that_the_upgrade_cannot_read_is_set_as_advised() {
+    let archive = Archive::unpack("8e7c427", "cluster");
+    archive.start_servers();
+    warm_login_caches(&archive);
+    fs::rename(archive.folder.join("writer.password"), archive.folder.join("moved.password")).unwrap();
+    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+
+    let log = peers[1].log();
+    let advice = log.split('`').find(|text| text.starts_with("peer secret set shop-sink "));
+    let mut arguments: Vec<&str> = advice.expect(&log).split(' ').skip(1).collect();
+    arguments.extend(["--password-file", "moved.password"]);
+    let output = peers[1].cli(&arguments);
+    assert!(output.status.success(), "{}", printed(&output));
+    archive.sql("source", "INSERT INTO shop.orders (id) VALUES (999)");
+    await_caught_up(&archive, &peers[0], "source", "shop");
+    assert_eq!(archive.sql("target", "SELECT id FROM shop.orders WHERE id = 999"), "999");
+}
+
 fn has_two_members(peer: &ReleasedPeer) -> Option<Value> {
     let members = peer.try_json(&["members"]).ok()?;
     let live = members["members"]
