@@ -69,7 +69,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let fixture = TargetFixture::new("meta_version").await;
     fixture.acquire("a").await.close().await;
     fixture
-        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
+        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 99', RENAME COLUMN owner_id TO holder")
         .await;
     let acquired = Target::acquire(&unshared(&fixture.sink), fixture.request("b"))
         .await
@@ -77,7 +77,7 @@ async fn meta_schema_version_mismatch_is_refused() {
     let inspected = ownership_of(&fixture).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
-            matches!(&refusal, Err(Error::Unsuitable(refusal)) if refusal.found.contains("peer-meta version 2")),
+            matches!(&refusal, Err(Error::Unsuitable(refusal)) if refusal.found.contains("peer-meta version 99")),
             "{refusal:?}"
         );
     }
