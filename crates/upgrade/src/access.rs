@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 
 /// # Errors

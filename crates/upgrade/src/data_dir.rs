@@ -9,7 +9,7 @@ use peer_replication::secret::SecretUse;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 use crate::{access, job_document, job_record, registers};
 

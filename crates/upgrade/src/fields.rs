@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-pub(crate) trait Fields {
+pub(crate) trait EditFields {
     /// Removes a field. Returns `None` if it was absent or null.
     fn take_field(&mut self, name: &str) -> Option<Value>;
     fn set(&mut self, name: &str, value: impl Into<Value>);
@@ -16,7 +16,7 @@ pub(crate) trait Fields {
     fn children(&mut self, name: &str) -> Vec<&mut Value>;
 }
 
-impl Fields for Value {
+impl EditFields for Value {
     fn take_field(&mut self, name: &str) -> Option<Value> {
         self.as_object_mut()?.remove(name).filter(|value| !value.is_null())
     }

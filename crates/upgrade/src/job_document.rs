@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use strum::VariantArray;
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 
 /// The table of a document, the old name of a number in it, its new name, and its unit.

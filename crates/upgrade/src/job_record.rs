@@ -7,7 +7,7 @@ use peer_cluster::record_admission;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 use crate::{job_document, registers};
 

@@ -5,7 +5,7 @@
 use peer_replication::formats;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::table;
 use crate::unreadable::Unreadable;
 

@@ -7,7 +7,7 @@ use peer_replication::scope::ALL_TABLES;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::job_document;
 use crate::unreadable::Unreadable;
 

@@ -6,7 +6,7 @@ use peer_replication::formats;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 use crate::{access, job_record};
 

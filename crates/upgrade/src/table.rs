@@ -11,7 +11,7 @@ use peer_schema::table::{RowHistory, RowProvenance, TableSchema, TargetRole};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fields::Fields;
+use crate::fields::EditFields;
 use crate::unreadable::Unreadable;
 
 /// The field that marks a definition whose contract is provisional. Readers of definitions ignore it.
