@@ -120,6 +120,46 @@ fn p25_password_that_the_upgrade_cannot_read_is_set_as_advised() {
     assert_eq!(archive.sql("target", "SELECT id FROM shop.orders WHERE id = 999"), "999");
 }
 
+/// A new cluster checks a job in the opposite direction of one that an older cluster has.
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_loop_is_found_in_a_schema_before_and_during_its_upgrade() {
+    let archive = Archive::unpack("7cedaf4", "cluster");
+    archive.start_servers();
+    for name in ["sh-1", "bj-1"] {
+        fs::remove_file(archive.folder.join(name).join("peer.redb")).unwrap();
+    }
+    let unguarded = archive.read("jobs/to-beijing.toml").replace("loop = \"guard\"", "");
+    let text = unguarded.replace("[sink]", "[sink]\nmeta_schema = \"other_meta\"");
+    fs::write(archive.folder.join("unguarded.toml"), text).unwrap();
+    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+    let await_loop = |is_running: bool| {
+        until("the check finds the loop", || {
+            let report = printed(&peers[0].cli(&["check", "unguarded.toml", "--json"]));
+            assert!(!report.contains("PEER1308"), "{report}");
+            let is_found = report.contains("job to-shanghai replicates it back");
+            (is_found && report.contains("when it runs again") != is_running)
+                .then_some(())
+                .ok_or(Pending::seen(report))
+        });
+    };
+    await_loop(false);
+
+    archive.sql(
+        "source",
+        "UPDATE peer_meta.fence SET owner = 'older peer'; CREATE SCHEMA older_peer; \
+         CREATE EVENT older_peer.heartbeat ON SCHEDULE EVERY 1 SECOND DO UPDATE peer_meta.beat SET at = NOW(6)",
+    );
+    await_loop(true);
+
+    archive.sql(
+        "source",
+        "ALTER TABLE peer_meta.fence COMMENT 'peer-meta version 6, upgrading'; \
+         ALTER TABLE peer_meta.shape RENAME COLUMN inc TO incarnation, RENAME TO peer_meta.table_definition",
+    );
+    await_loop(false);
+}
+
 fn has_two_members(peer: &ReleasedPeer) -> Option<Value> {
     let members = peer.try_json(&["members"]).ok()?;
     let live = members["members"]

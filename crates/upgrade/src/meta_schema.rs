@@ -174,7 +174,7 @@ impl MetaFacts {
             UPGRADING_COMMENT | UPGRADED_COMMENT => Vec::new(),
             comment if comment == FENCE_COMMENT || FORMER_COMMENTS.contains(&comment) => {
                 vec![
-                    MetaStep::AwaitOlderPeers(self.owners_query(schema)),
+                    MetaStep::AwaitOlderPeers(self.owners_query(schema, "owner_name")),
                     set_comment(UPGRADING_COMMENT),
                 ]
             }
@@ -195,8 +195,22 @@ impl MetaFacts {
         self.columns.get(table).is_some_and(|columns| columns.contains(column))
     }
 
-    /// Returns the query for the owners that have recently committed or sent a heartbeat.
-    fn owners_query(&self, schema: &str) -> String {
+    /// Returns the query for the `server_uuid` of a job's source, and whether an older peer runs the job. It works at every step of
+    /// the upgrade.
+    pub fn older_job_query(&self, schema: &str, job: &str) -> String {
+        let is_running = match self.fence_comment.as_str() {
+            UPGRADING_COMMENT | UPGRADED_COMMENT => "FALSE".to_owned(),
+            _ => format!("job IN ({})", self.owners_query(schema, "job")),
+        };
+        let progress = quote::qualified(schema, "progress");
+        format!(
+            "SELECT source_uuid, {is_running} FROM {progress} WHERE job = {}",
+            quote::text(job)
+        )
+    }
+
+    /// Returns the query for a column of `fence`, for the owners that have recently committed or sent a heartbeat.
+    fn owners_query(&self, schema: &str, column: &str) -> String {
         let (incarnation, owner, signs) = if self.has("fence", "inc") {
             ("inc", "owner", [("beat", "at"), ("progress", "at")])
         } else {
@@ -208,7 +222,7 @@ impl MetaFacts {
         };
         let query = |(table, time)| {
             format!(
-                "SELECT f.owner_name FROM {} f JOIN {} t USING (job, {incarnation}) \
+                "SELECT f.{column} FROM {} f JOIN {} t USING (job, {incarnation}) \
                  WHERE f.{owner} <> '' AND ABS(TIMESTAMPDIFF(SECOND, t.{time}, NOW())) < {SILENCE_SECONDS}",
                 quote::qualified(schema, "fence"),
                 quote::qualified(schema, table)

@@ -20,6 +20,7 @@ use crate::connector::Connector;
 use crate::error::Error;
 use crate::meta_schema::TARGET_NAME;
 use crate::session::Session;
+use crate::sink::ownership::{Meta, upgrade};
 
 /// An owner that has no session and has been silent for this long is not running.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -56,13 +57,7 @@ pub(crate) async fn on_target(
         } else {
             "TRUE".to_owned()
         };
-        // A schema is upgraded only when one of its jobs runs.
-        for definitions in DEFINITION_TABLES.map(|table| quote::qualified(schema, table)) {
-            if let Some(writers) = writers_in_schema(session, &tables, &definitions, is_ours, &others).await {
-                found.extend(writers);
-                break;
-            }
-        }
+        found.extend(writers_in_schema(session, &tables, schema, is_ours, &others).await);
     }
     Ok(found)
 }
@@ -90,11 +85,7 @@ pub(crate) async fn upstream(
                 )
             },
         );
-        let definitions = quote::qualified(schema, "table_definition");
-        for writer in writers_in_schema(session, &tables, &definitions, true, &jobs)
-            .await
-            .unwrap_or_default()
-        {
+        for writer in writers_in_schema(session, &tables, schema, true, &jobs).await {
             let job = quote::text(&writer.job);
             let [sessions, progress, fence, heartbeat] =
                 ["session", "progress", "fence", "heartbeat"].map(|table| quote::qualified(schema, table));
@@ -108,7 +99,13 @@ pub(crate) async fn upstream(
                  FROM {progress} p WHERE p.job = {job} ORDER BY p.incarnation DESC LIMIT 1",
                 SILENCE_MAX.as_secs()
             );
-            let (source_uuid, is_running) = session.first::<(String, bool)>(sql).await?.unwrap_or_default();
+            let row = match session.first::<(String, bool)>(sql).await {
+                Err(error) if upgrade::is_of_another_format(&error) => {
+                    upgrade::read_older_job(session, &Meta::new(schema), &writer.job).await?
+                }
+                row => row?,
+            };
+            let (source_uuid, is_running) = row.unwrap_or_default();
             found.push(Upstream {
                 writer,
                 source_uuid,
@@ -128,9 +125,26 @@ pub(super) async fn meta_schemas(session: &mut Session) -> Result<Vec<String>, E
         .await
 }
 
-/// Returns the jobs that one meta schema records as writers of these tables; `None` if this account may not read the schema.
-/// `definitions` is the quoted name of its table of definitions, and `jobs` is an SQL condition on the column `job`.
+/// Returns the jobs that one meta schema records as writers of these tables; none if this account may not read the schema.
+/// `jobs` is an SQL condition on the column `job`.
 async fn writers_in_schema(
+    session: &mut Session,
+    tables: &[&TableName],
+    schema: &str,
+    is_ours: bool,
+    jobs: &str,
+) -> Vec<OverlappingTable> {
+    // A schema is upgraded only when one of its jobs runs.
+    for definitions in DEFINITION_TABLES.map(|table| quote::qualified(schema, table)) {
+        if let Some(writers) = writers_in_table(session, tables, &definitions, is_ours, jobs).await {
+            return writers;
+        }
+    }
+    Vec::new()
+}
+
+/// Returns `None` if `definitions`, the quoted name of a table of definitions, cannot be read.
+async fn writers_in_table(
     session: &mut Session,
     tables: &[&TableName],
     definitions: &str,

@@ -49,6 +49,23 @@ pub(crate) async fn open(session: &mut Session, meta: &Meta) -> Result<bool, Err
     Ok(true)
 }
 
+/// Whether a query has failed on a table or column that the schema does not have in its present format.
+pub(crate) fn is_of_another_format(error: &Error) -> bool {
+    const NO_SUCH_TABLE_OR_COLUMN: [Option<u16>; 2] = [Some(1146), Some(1054)];
+    NO_SUCH_TABLE_OR_COLUMN.contains(&error.server_code())
+}
+
+/// Returns the `server_uuid` of a job's source, and whether the job runs, from a schema that is not upgraded or only in part.
+pub(crate) async fn read_older_job(session: &mut Session, meta: &Meta, job: &str) -> Result<Option<(String, bool)>, Error> {
+    let Some(facts) = meta.facts(session).await? else {
+        return Ok(None);
+    };
+    match session.first(facts.older_job_query(meta.schema(), job)).await {
+        Err(error) if is_of_another_format(&error) => Err(waiting(meta, "another peer to upgrade it", "No action needed.")),
+        row => row,
+    }
+}
+
 async fn run(session: &mut Session, meta: &Meta) -> Result<(), Error> {
     let lock = format!("peer-upgrade.{}", &hex256(meta.schema().as_bytes())[..32]);
     if !session.get_lock(&lock, LOCK_WAIT).await? {
