@@ -5,6 +5,7 @@ use mysql_async::prelude::Queryable;
 use super::cell::is_settled;
 use super::statements::alter_online;
 use crate::support::cluster::TestCluster;
+use crate::support::parallel::in_parallel;
 use crate::support::servers::servers;
 use crate::support::wait::{has_applied, until};
 
@@ -611,7 +612,7 @@ fn p15_columns_that_are_altered_on_the_target_of_a_running_job_get_the_right_val
 #[test]
 #[ignore = "needs MySQL"]
 fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() {
-    for (source_type, target_type, value) in [
+    let cases = [
         ("ENUM('a', 'b')", "ENUM('b', 'a')", "a"),
         ("ENUM('😀', '😁')", "ENUM('😁', '😀')", "😀"),
         ("ENUM('😀', 'b')", "ENUM('?', 'b') CHARSET latin1", "😀"),
@@ -621,7 +622,8 @@ fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() 
         ("TIME(3)", "TIME", "01:02:03.456"),
         ("DOUBLE", "DOUBLE(6, 1)", "1.25"),
         ("VARCHAR(9)", "VARCHAR(1)", "a  "),
-    ] {
+    ];
+    in_parallel(cases, |(source_type, target_type, value)| {
         let table = format!("CREATE TABLE {{}}.t (id INT PRIMARY KEY, v {source_type})");
         let insert = |id| format!("INSERT INTO {{}}.t VALUES ({id}, '{value}')");
         let cluster = cluster_with("lossy", &[&table], "");
@@ -635,7 +637,7 @@ fn p9_column_that_would_change_the_values_stops_the_job_before_it_commits_one() 
         assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1, "{target_type}");
         cluster.run_suggested_commands();
         assert_rows(&cluster, &format!("1{value},2{value}"));
-    }
+    });
 }
 
 #[test]

@@ -10,16 +10,15 @@ mod statements;
 mod topic;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 
 use itertools::iproduct;
 use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
 use peer_schema::table::TableKind;
 use strum::VariantArray;
 
+use crate::support::parallel::in_parallel;
 use crate::support::servers::{self, Server};
 
-const WORKERS: usize = 3;
 /// Without `CONTRACT_CELLS`, one cell in this many is tested. That covers every row and every event.
 const SAMPLE_STEP: usize = 7;
 
@@ -47,27 +46,14 @@ fn run_cells(is_tested: fn(TableKind) -> bool, observe: fn(Server, Tenancy, Tabl
             .collect(),
         Err(_) => cells.step_by(SAMPLE_STEP).collect(),
     };
-    let queue = Mutex::new(cells.iter());
-    let next = || queue.lock().unwrap().next();
-    let failures = Mutex::new(Vec::new());
-    let work = || {
-        while let Some(cell @ &(tenancy, &event)) = next() {
-            if catch_unwind(AssertUnwindSafe(|| {
-                assert_eq!(observe(source, tenancy, event), tenancy.decide(event))
-            }))
-            .is_err()
-            {
-                eprintln!("cell {} failed", name(cell));
-                failures.lock().unwrap().push(name(cell));
-            }
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..WORKERS {
-            scope.spawn(work);
-        }
+    let outcomes = in_parallel(&cells, |cell @ &(tenancy, &event)| {
+        let check = || assert_eq!(observe(source, tenancy, event), tenancy.decide(event));
+        catch_unwind(AssertUnwindSafe(check)).map_err(|_| {
+            eprintln!("cell {} failed", name(cell));
+            name(cell)
+        })
     });
-    let failures = failures.into_inner().unwrap();
+    let failures: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
     println!("{} cells, {} failed", cells.len(), failures.len());
     assert!(failures.is_empty(), "{}", failures.join(" "));
 }

@@ -25,6 +25,7 @@ pub mod line;
 pub mod listener;
 pub mod log;
 pub mod metrics;
+pub mod parallel;
 pub mod peers;
 pub mod process_list;
 pub mod programs;

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 use case::{Case, Mode, Verdict};
 use runner::run_cases;
+use support::parallel::in_parallel;
 use support::servers::{Dialect, Server, servers, start};
 
 /// Each schema change restarts the stream, at a cost that grows with the tables of its job.
@@ -111,10 +112,9 @@ fn check(source: Server, cases: &[Case], modes: &[Mode]) {
     assert!(!cases.is_empty(), "FIDELITY selects no case for this test");
     let mut verdicts = BTreeMap::new();
     for &mode in modes {
-        for batch in cases.chunks(CASES_PER_JOB) {
-            for (name, verdict) in run_cases(source, mode, batch) {
-                verdicts.insert((name, mode), verdict);
-            }
+        let batches = in_parallel(cases.chunks(CASES_PER_JOB), |batch| run_cases(source, mode, batch));
+        for (name, verdict) in batches.into_iter().flatten() {
+            verdicts.insert((name, mode), verdict);
         }
     }
     print(cases, &verdicts);

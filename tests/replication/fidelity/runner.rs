@@ -37,7 +37,7 @@ struct Run<'a> {
 /// Replicates the cases from `source` in one job, and returns the verdict of each.
 pub fn run_cases(source: Server, mode: Mode, cases: &[Case]) -> Vec<(&'static str, Verdict)> {
     let mut cluster = TestCluster::builder(mode.word()).source(source).two_sites(1, 2).build();
-    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"/{}.*/\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"/{}(_.*)?/\"\n");
     cluster.on_source(&[
         "SET GLOBAL max_connections = 2000",
         "CREATE TABLE {}.mark (id INT PRIMARY KEY)",
