@@ -1,4 +1,4 @@
-//! Recognises peer's own schemas on any server, and extracts the names of target tables from their rows.
+//! Recognises peer's own schemas on any server, reads their format, and extracts the names of target tables from their rows.
 //!
 //! `sink::ownership::meta` creates these schemas. A source skips them, and `preflight` reads them to learn what
 //! other jobs write.
@@ -7,10 +7,13 @@ use peer_replication::scope::shadow_schema;
 use peer_replication::stream::MARKER_TABLE;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_upgrade::meta_schema::FORMER_TABLES;
+use peer_upgrade::meta_schema::{FORMER_TABLES, MetaFacts, format_query};
 
 use crate::error::Error;
 use crate::session::Session;
+
+const NO_SUCH_TABLE: u16 = 1146;
+const NO_SUCH_COLUMN: u16 = 1054;
 
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";
@@ -52,4 +55,50 @@ pub(crate) async fn own_schemas(session: &mut Session) -> Result<Vec<String>, Er
         }
     }
     Ok(own)
+}
+
+/// Reads what determines a meta schema's format; `None` if there is no table `fence`.
+pub(crate) async fn read_facts(session: &mut Session, schema: &str) -> Result<Option<MetaFacts>, Error> {
+    let name = quote::text(schema);
+    let sql = format!("SELECT table_comment FROM information_schema.tables WHERE table_schema = {name} AND table_name = 'fence'");
+    let Some(fence_comment) = session.first(sql).await? else {
+        return Ok(None);
+    };
+    let format = match session.first::<Option<u64>>(format_query(schema)).await {
+        Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => None,
+        found => found?.flatten(),
+    };
+    let mut facts = MetaFacts {
+        fence_comment,
+        format,
+        ..MetaFacts::default()
+    };
+    if !facts.is_current() {
+        let sql = format!("SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = {name}");
+        for (table, column) in session.rows::<(String, String)>(sql).await? {
+            facts.columns.entry(table).or_default().insert(column);
+        }
+    }
+    Ok(Some(facts))
+}
+
+/// Whether a query has failed on a table or column that the meta schema does not have in its present format.
+pub(crate) fn is_of_another_format(error: &Error) -> bool {
+    matches!(error.server_code(), Some(NO_SUCH_TABLE | NO_SUCH_COLUMN))
+}
+
+/// Returns the `server_uuid` of a job's source, and whether the job runs, from a schema whose upgrade is not complete.
+pub(crate) async fn read_older_job(session: &mut Session, schema: &str, job: &str) -> Result<Option<(String, bool)>, Error> {
+    let Some(facts) = read_facts(session, schema).await? else {
+        return Ok(None);
+    };
+    match session.first(facts.older_job_query(schema, job)).await {
+        Err(error) if is_of_another_format(&error) => Err(Error::waiting(
+            format!("schema {schema}"),
+            "another peer to upgrade it",
+            "a meta schema in the current format",
+            "No action needed.",
+        )),
+        row => row,
+    }
 }

@@ -18,9 +18,8 @@ use peer_upgrade::meta_schema::DEFINITION_TABLES;
 
 use crate::connector::Connector;
 use crate::error::Error;
-use crate::meta_schema::TARGET_NAME;
+use crate::meta_schema::{TARGET_NAME, is_of_another_format, read_older_job};
 use crate::session::Session;
-use crate::sink::ownership::{Meta, upgrade};
 
 /// An owner that has no session and has been silent for this long is not running.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -100,9 +99,7 @@ pub(crate) async fn upstream(
                 SILENCE_MAX.as_secs()
             );
             let row = match session.first::<(String, bool)>(sql).await {
-                Err(error) if upgrade::is_of_another_format(&error) => {
-                    upgrade::read_older_job(session, &Meta::new(schema), &writer.job).await?
-                }
+                Err(error) if is_of_another_format(&error) => read_older_job(session, schema, &writer.job).await?,
                 row => row?,
             };
             let (source_uuid, is_running) = row.unwrap_or_default();

@@ -8,7 +8,7 @@ use peer_replication::ids::JobId;
 use peer_replication::scope::ProtectedSchemas;
 use peer_schema::quote;
 use peer_upgrade::Unreadable;
-use peer_upgrade::meta_schema::{FENCE_COMMENT, MetaFacts, format_query, format_statement};
+use peer_upgrade::meta_schema::{FENCE_COMMENT, format_statement};
 
 use crate::error::Error;
 use crate::meta_schema;
@@ -32,8 +32,6 @@ const NULLABLE_TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4";
 /// and then fails the epoch check. That column is NULL in all other rows.
 const SENTINEL_ROW: &str = "(job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
     source_commit_us) VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
-
-const NO_SUCH_TABLE: u16 = 1146;
 
 struct MetaTable {
     name: &'static str,
@@ -221,7 +219,7 @@ impl Meta {
     /// # Errors
     /// `Unsuitable` if the schema belongs to an application or a later version, and `Waiting` if it has yet to be upgraded.
     pub(crate) async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
-        let Some(facts) = self.facts(session).await? else {
+        let Some(facts) = meta_schema::read_facts(session, &self.schema).await? else {
             return Ok(false);
         };
         if facts.is_readable() {
@@ -234,32 +232,6 @@ impl Meta {
             "a meta schema in the current format",
             "resume a job that writes to this server, which upgrades the schema",
         ))
-    }
-
-    /// Reads what determines the schema's format; `None` if there is no table `fence`.
-    pub(super) async fn facts(&self, session: &mut Session) -> Result<Option<MetaFacts>, Error> {
-        let schema = quote::text(&self.schema);
-        let sql =
-            format!("SELECT table_comment FROM information_schema.tables WHERE table_schema = {schema} AND table_name = 'fence'");
-        let Some(fence_comment) = session.first(sql).await? else {
-            return Ok(None);
-        };
-        let format = match session.first::<Option<u64>>(format_query(&self.schema)).await {
-            Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => None,
-            found => found?.flatten(),
-        };
-        let mut facts = MetaFacts {
-            fence_comment,
-            format,
-            ..MetaFacts::default()
-        };
-        if !facts.is_current() {
-            let sql = format!("SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = {schema}");
-            for (table, column) in session.rows::<(String, String)>(sql).await? {
-                facts.columns.entry(table).or_default().insert(column);
-            }
-        }
-        Ok(Some(facts))
     }
 
     pub(super) fn refusal(&self, error: &Unreadable) -> Error {

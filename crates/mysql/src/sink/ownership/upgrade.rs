@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tracing::{info, warn};
 
 use crate::error::Error;
+use crate::meta_schema::read_facts;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::meta::{Meta, job_condition};
@@ -30,7 +31,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Creates the schema if it is missing, and upgrades it if it is not current. The CREATE privilege is not needed for a schema that
 /// peers of format 5 or later have created.
 pub(crate) async fn ensure(session: &mut Session, meta: &Meta) -> Result<(), Error> {
-    match meta.facts(session).await? {
+    match read_facts(session, meta.schema()).await? {
         None => meta.create(session).await,
         Some(facts) if facts.is_current() => Ok(()),
         Some(_) => run(session, meta).await,
@@ -39,7 +40,7 @@ pub(crate) async fn ensure(session: &mut Session, meta: &Meta) -> Result<(), Err
 
 /// Returns whether the schema exists. It is upgraded only if it could not be read otherwise.
 pub(crate) async fn open(session: &mut Session, meta: &Meta) -> Result<bool, Error> {
-    let Some(facts) = meta.facts(session).await? else {
+    let Some(facts) = read_facts(session, meta.schema()).await? else {
         return Ok(false);
     };
     if !facts.is_readable() {
@@ -47,23 +48,6 @@ pub(crate) async fn open(session: &mut Session, meta: &Meta) -> Result<bool, Err
         run(session, meta).await?;
     }
     Ok(true)
-}
-
-/// Whether a query has failed on a table or column that the schema does not have in its present format.
-pub(crate) fn is_of_another_format(error: &Error) -> bool {
-    const NO_SUCH_TABLE_OR_COLUMN: [Option<u16>; 2] = [Some(1146), Some(1054)];
-    NO_SUCH_TABLE_OR_COLUMN.contains(&error.server_code())
-}
-
-/// Returns the `server_uuid` of a job's source, and whether the job runs, from a schema that is not upgraded or only in part.
-pub(crate) async fn read_older_job(session: &mut Session, meta: &Meta, job: &str) -> Result<Option<(String, bool)>, Error> {
-    let Some(facts) = meta.facts(session).await? else {
-        return Ok(None);
-    };
-    match session.first(facts.older_job_query(meta.schema(), job)).await {
-        Err(error) if is_of_another_format(&error) => Err(waiting(meta, "another peer to upgrade it", "No action needed.")),
-        row => row,
-    }
 }
 
 async fn run(session: &mut Session, meta: &Meta) -> Result<(), Error> {
@@ -79,7 +63,7 @@ async fn run(session: &mut Session, meta: &Meta) -> Result<(), Error> {
 
 async fn execute_plan(session: &mut Session, meta: &Meta) -> Result<(), Error> {
     // The holder of the lock may have done some or all of the work.
-    let Some(facts) = meta.facts(session).await? else {
+    let Some(facts) = read_facts(session, meta.schema()).await? else {
         return meta.create(session).await;
     };
     let steps = facts.plan(meta.schema()).map_err(|error| meta.refusal(&error))?;
