@@ -111,10 +111,13 @@ impl MetaWriter {
     /// Adds these records to the open transaction and commits it.
     pub(crate) async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
         let is_upgrade = !self.upgraded.is_empty();
+        if is_upgrade {
+            crash_point::pass("upgrade-meta-topic-uncommitted");
+        }
         let records: Vec<_> = self.upgraded.drain(..).chain(records).collect();
         self.producer.commit(&self.topic, &records).await?;
         if is_upgrade {
-            crash_point::pass("upgrade-meta-topic");
+            crash_point::pass("upgrade-meta-topic-committed");
         }
         self.content.apply(records);
         Ok(())
