@@ -19,7 +19,7 @@ ROOT = Path(__file__).resolve().parent.parent
 DURATIONS = ROOT / ".ci/test-durations.tsv"
 
 # The sum of the recorded durations that the gate may take, in seconds. Eight tests run at a time.
-GATE_SECONDS = 2400.0
+GATE_SECONDS = 2000.0
 # A longer test would leave the other threads idle at the end of the run.
 TEST_SECONDS_MAX = 60.0
 # Seeded suites and builds of earlier releases belong to the second stage, however long they take.

@@ -133,6 +133,9 @@ fn p25_loop_is_found_in_a_schema_before_and_during_its_upgrade() {
     let text = unguarded.replace("[sink]", "[sink]\nmeta_schema = \"other_meta\"");
     fs::write(archive.folder.join("unguarded.toml"), text).unwrap();
     let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+    archive.sql("target", "SET sql_log_bin = 0; GRANT ALL ON other_meta.* TO writer");
+    let allowed = peers[1].cli(&["secret", "allow", "target-write", "--use", "write"]);
+    assert!(allowed.status.success(), "{}", printed(&allowed));
     let await_loop = |is_running: bool| {
         until("the check finds the loop", || {
             let report = printed(&peers[0].cli(&["check", "unguarded.toml", "--json"]));
