@@ -29,10 +29,12 @@ fn assert_jobs_follow(archive: &Archive, peers: &[ReleasedPeer; 2], round: usize
              INSERT INTO logs.t VALUES (10{round}, 'rolling'); INSERT INTO pair.t VALUES (10{round}, 'rolling')"
         ),
     );
+    archive.sql("target", &format!("INSERT INTO pair.t VALUES (20{round}, 'rolling back')"));
     for peer in peers {
         for job in ["shop", "archive", "to-beijing", "topic-8b387bcb"] {
             await_caught_up(archive, peer, "source", job);
         }
+        await_caught_up(archive, peer, "target", "to-shanghai");
     }
     let [source, target] = ["source", "target"].map(|role| archive.server(role));
     for (schema, table) in [("shop", "ledger"), ("shop", "customers"), ("pair", "t")] {
@@ -65,6 +67,7 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     let broker = Broker::own("rolling");
     archive.restore_topics(&broker);
     let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &old));
+    peers[0].json(&["resume", "to-shanghai"]);
     assert_jobs_follow(&archive, &peers, 1);
 
     let [source, sink] = peers;
