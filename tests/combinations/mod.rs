@@ -13,13 +13,14 @@ mod topology;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools;
 use scenario::{Mode, Scenario};
 use site::Sites;
 use topology::Kind;
+
+use crate::support::parallel::{WORKERS, on_workers};
 
 #[test]
 #[ignore = "needs MySQL and Percona Toolkit"]
@@ -36,22 +37,9 @@ fn p14_one_resync_ends_a_stop_whatever_the_source_does() {
 fn run_seeds(mode: Mode) {
     let first = setting("FROM", 1);
     let seeds = (first..first + setting("SEEDS", 3)).filter(|seed| is_selected(Kind::of_seed(*seed)));
-    let seeds = Mutex::new(seeds);
-    let next_seed = || seeds.lock().unwrap().next();
     let start = Instant::now();
-    let mut results: Vec<SeedResult> = std::thread::scope(|scope| {
-        let work = |worker| {
-            let sites = Sites::new(worker);
-            std::iter::from_fn(next_seed)
-                .map(|seed| run_seed(seed, mode, &sites))
-                .collect_vec()
-        };
-        let workers = (0..setting("WORKERS", 3)).map(|worker| scope.spawn(move || work(worker)));
-        workers
-            .collect_vec()
-            .into_iter()
-            .flat_map(|worker| worker.join().unwrap())
-            .collect()
+    let mut results = on_workers(setting("WORKERS", WORKERS), Sites::new, seeds, |sites, seed| {
+        run_seed(seed, mode, sites)
     });
     results.sort_by_key(|result| result.seed);
     print_summary(&results, start.elapsed());

@@ -19,7 +19,6 @@ mod shrink;
 mod trial;
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
@@ -27,6 +26,8 @@ use rand::rngs::StdRng;
 use script::Script;
 use session::{SOURCE, Session, TARGET};
 use trial::{Verdict, Worker};
+
+use crate::support::parallel::{WORKERS, on_workers};
 
 #[test]
 #[ignore = "needs MySQL"]
@@ -72,7 +73,7 @@ fn run_cases(path: &Path, is_wanted: impl Fn(&Script) -> bool) {
     let read = |file: PathBuf| (Script::parse(&std::fs::read_to_string(&file).unwrap()), file);
     let cases: Vec<_> = files.into_iter().map(read).filter(|(script, _)| is_wanted(script)).collect();
     assert!(!cases.is_empty(), "no cases in {}", path.display());
-    let failures = in_parallel(cases.into_iter(), |worker, (script, file)| {
+    let failures = on_workers(setting("WORKERS", WORKERS), Worker::new, cases, |worker, (script, file)| {
         let (accepted, verdict) = worker.replay(&script);
         let name = file.file_name().unwrap().display().to_string();
         if let Some(step) = script.steps.iter().find(|step| !accepted.steps.contains(step)) {
@@ -111,30 +112,35 @@ fn run_seeds(variant: Variant, default_count: u64) {
         draw_global_settings(0, 0.0);
     }
     let (from, count, start) = (setting("FROM", 1), setting("SEEDS", default_count), Instant::now());
-    let mut results = in_parallel(from..from + count, |worker, seed| {
-        let start = Instant::now();
-        let mut trial = worker.begin(generator::options(seed, variant == Variant::Kafka));
-        if variant == Variant::HostileSettings {
-            draw_global_settings(seed, 0.5);
-            trial.end_with_resync();
-        }
-        generator::generate(seed, &mut trial);
-        let (script, verdict) = trial.finish();
-        let statements = script.statements();
-        println!("seed {seed} ({statements} statements, {:.1?}): {verdict}", start.elapsed());
-        if let Some(folder) = std::env::var_os("DIFFERENTIAL_SAVE").filter(|_| verdict != Verdict::Equal) {
-            std::fs::create_dir_all(&folder).unwrap();
-            std::fs::write(Path::new(&folder).join(format!("seed-{seed}.sql")), script.to_string()).unwrap();
-        }
-        if setting("SHRINK", 1) == 1 {
-            print_shrunk(worker, &format!("seed {seed}"), &script, &verdict);
-        }
-        SeedResult {
-            seed,
-            statements,
-            verdict,
-        }
-    });
+    let mut results = on_workers(
+        setting("WORKERS", WORKERS),
+        Worker::new,
+        from..from + count,
+        |worker, seed| {
+            let start = Instant::now();
+            let mut trial = worker.begin(generator::options(seed, variant == Variant::Kafka));
+            if variant == Variant::HostileSettings {
+                draw_global_settings(seed, 0.5);
+                trial.end_with_resync();
+            }
+            generator::generate(seed, &mut trial);
+            let (script, verdict) = trial.finish();
+            let statements = script.statements();
+            println!("seed {seed} ({statements} statements, {:.1?}): {verdict}", start.elapsed());
+            if let Some(folder) = std::env::var_os("DIFFERENTIAL_SAVE").filter(|_| verdict != Verdict::Equal) {
+                std::fs::create_dir_all(&folder).unwrap();
+                std::fs::write(Path::new(&folder).join(format!("seed-{seed}.sql")), script.to_string()).unwrap();
+            }
+            if setting("SHRINK", 1) == 1 {
+                print_shrunk(worker, &format!("seed {seed}"), &script, &verdict);
+            }
+            SeedResult {
+                seed,
+                statements,
+                verdict,
+            }
+        },
+    );
     results.sort_by_key(|result| result.seed);
     print_summary(&results, start.elapsed());
     assert!(
@@ -177,23 +183,6 @@ fn print_shrunk(worker: &mut Worker, name: &str, script: &Script, verdict: &Verd
         let (script, verdict) = shrink::shrink(worker, script, verdict, setting("SHRINK_RUNS", 60));
         println!("-- {name}, shrunk: {}\n{script}", verdict.to_string().replace('\n', "\n-- "));
     }
-}
-
-/// Distributes the items over the workers. The results are in order of completion.
-fn in_parallel<I, R: Send>(items: impl Iterator<Item = I> + Send, run: impl Fn(&mut Worker, I) -> R + Sync) -> Vec<R> {
-    let items = Mutex::new(items);
-    let next = || items.lock().unwrap().next();
-    let work = |number| {
-        let mut worker = None;
-        let results = std::iter::from_fn(next).map(|item| run(worker.get_or_insert_with(|| Worker::new(number)), item));
-        results.collect::<Vec<_>>()
-    };
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..setting("WORKERS", 3))
-            .map(|number| scope.spawn(move || work(number)))
-            .collect();
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    })
 }
 
 /// Reads the number in the environment variable `DIFFERENTIAL_<name>`.
