@@ -112,6 +112,19 @@ mod tests {
         }
     }
 
+    /// `require_support` sees only members. A peer of format 5 that joins later would still ignore a new key.
+    #[test]
+    fn no_key_exists_that_a_late_peer_would_ignore() {
+        let keys = uncommon(known_settings())
+            .into_iter()
+            .filter(|setting| !setting.contains('='));
+        assert_eq!(
+            keys.collect_vec(),
+            [""; 0],
+            "first make a document with a new key unreadable for format 5"
+        );
+    }
+
     #[test]
     fn every_common_setting_is_still_known() {
         let known = known_settings();
