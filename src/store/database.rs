@@ -7,11 +7,10 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
-use std::{fs, io};
 
 use peer_flow::disk::StoreError;
 use peer_flow::disk::files::{create_dir, failed, sync_folder};
@@ -22,6 +21,7 @@ use peer_upgrade::data_dir::{self, FORMAT_KEY};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, WriteTransaction};
 use serde::Serialize;
 use serde_json::Value;
+use tempfile::NamedTempFile;
 use tracing::{info, warn};
 
 use crate::store::identity::{self, NUMBERS, TEXTS};
@@ -47,7 +47,7 @@ impl Store {
     pub fn open(dir: &Path, new_id: impl FnOnce() -> NodeId) -> Result<Self, StoreError> {
         create_dir(dir)?;
         let path = dir.join(FILE_NAME);
-        create_private_file(&path)?;
+        create_if_missing(&path)?;
         let database = open_checked(&path)?;
         if !is_current(&database, &path)? {
             let reason = "it has an older format, and has not been upgraded".to_owned();
@@ -216,16 +216,18 @@ pub(super) fn write<T>(
     })
 }
 
-/// Creates the empty file with mode 0600 before the database writes to it, and syncs its directory entry.
-fn create_private_file(path: &Path) -> Result<(), StoreError> {
-    let made = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    match made {
-        Ok(file) => {
-            file.sync_all().map_err(|error| failed("write", path, &error))?;
-            sync_folder(path)
-        }
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(failed("make", path, &error)),
+/// Creates a database with mode 0600 unless the file exists. It gets its name only when it is complete, so an empty file is damage.
+fn create_if_missing(path: &Path) -> Result<(), StoreError> {
+    if path.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    let cannot_make = |error| failed("make", path, &error);
+    let draft = NamedTempFile::new_in(path.with_file_name(".")).map_err(cannot_make)?;
+    drop(Builder::new().create(draft.path()).map_err(|error| refusal(path, error))?);
+    match draft.persist_noclobber(path) {
+        Ok(_) => sync_folder(path),
+        Err(refused) if refused.error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(refused) => Err(cannot_make(refused.error)),
     }
 }
 
@@ -243,7 +245,7 @@ pub(super) fn open_checked(path: &Path) -> Result<Database, StoreError> {
         Builder::new()
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true)
-            .create(path)
+            .open(path)
     };
     match catch_unwind(AssertUnwindSafe(open)) {
         Ok(Ok(database)) => Ok(database),

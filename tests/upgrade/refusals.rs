@@ -68,6 +68,17 @@ fn unreadable_store_stops_the_peer_before_and_after_its_upgrade() {
 }
 
 #[test]
+#[ignore = "starts peers"]
+fn empty_store_stops_the_peer() {
+    let archive = Archive::unpack("8b387bcb", "cluster");
+    fs::write(archive.folder.join("sh-1/peer.redb"), "").unwrap();
+    let output = start_command(&archive, "sh-1", &binary_under_test()).output().unwrap();
+    assert!(printed(&output).contains("PEER1602"), "{}", printed(&output));
+    assert_eq!(archive.read("sh-1/peer.redb"), "");
+    assert!(archive.folder.join("sh-1/relay/relayed.1/1.json").exists());
+}
+
+#[test]
 #[ignore = "needs MySQL"]
 fn job_with_an_unknown_setting_does_not_run() {
     let archive = Archive::unpack("b841042f", "cluster");
@@ -146,15 +157,28 @@ fn upgrade_waits_for_an_older_owner_and_unreadable_data_stops_only_its_job() {
     assert_eq!(archive.sql("target", damaged), definition);
     assert_eq!(archive.read("sh-1/relay/relayed.1/1.json"), "{");
 
-    archive.sql(
-        "target",
-        "SET sql_log_bin = 0; UPDATE peer_meta.scope SET definition = '{\"format\":99}' WHERE job = ''",
-    );
-    peers[0].json(&["restart", "shop"]);
-    until("the job refuses the later format", || {
-        let status = peers[0].json(&["status", "shop"]);
-        (status["state"] == "failed" && status["problem"].to_string().contains("format 99"))
-            .then_some(())
-            .ok_or(Pending::job(&status))
-    });
+    for (damage, cause) in [
+        (
+            "UPDATE peer_meta.scope SET definition = 'garbage' WHERE job = ''",
+            "peer_meta.scope",
+        ),
+        (
+            r#"UPDATE peer_meta.scope SET definition = '{"format":99}' WHERE job = ''"#,
+            "format 99",
+        ),
+        (
+            r#"UPDATE peer_meta.scope SET definition = '{"format":98}' WHERE job = ''; DROP TABLE peer_meta.fence"#,
+            "format 98",
+        ),
+    ] {
+        archive.sql("target", &format!("SET sql_log_bin = 0; {damage}"));
+        peers[0].json(&["restart", "shop"]);
+        until("the job refuses the schema", || {
+            let status = peers[0].json(&["status", "shop"]);
+            (status["state"] == "failed" && status["problem"].to_string().contains(cause))
+                .then_some(())
+                .ok_or(Pending::job(&status))
+        });
+    }
+    assert_eq!(archive.sql("target", comment), "");
 }

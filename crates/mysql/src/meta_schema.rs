@@ -14,6 +14,7 @@ use crate::session::Session;
 
 const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_COLUMN: u16 = 1054;
+const INVALID_JSON: u16 = 3141;
 
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";
@@ -64,13 +65,9 @@ pub(crate) async fn read_facts(session: &mut Session, schema: &str) -> Result<Op
     let Some(fence_comment) = session.first(sql).await? else {
         return Ok(None);
     };
-    let format = match session.first::<Option<u64>>(format_query(schema)).await {
-        Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => None,
-        found => found?.flatten(),
-    };
     let mut facts = MetaFacts {
         fence_comment,
-        format,
+        format: read_format(session, schema).await?,
         ..MetaFacts::default()
     };
     if !facts.is_current() {
@@ -80,6 +77,20 @@ pub(crate) async fn read_facts(session: &mut Session, schema: &str) -> Result<Op
         }
     }
     Ok(Some(facts))
+}
+
+/// Returns the format that a schema records, if any.
+pub(crate) async fn read_format(session: &mut Session, schema: &str) -> Result<Option<u64>, Error> {
+    match session.first::<Option<u64>>(format_query(schema)).await {
+        Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => Ok(None),
+        Err(error) if error.server_code() == Some(INVALID_JSON) => Err(Error::unsuitable(
+            format!("table {schema}.scope"),
+            "a row with an empty `job` that is not JSON",
+            "the schema's format number in that row",
+            "restore that row from a backup of the server",
+        )),
+        found => Ok(found?.flatten()),
+    }
 }
 
 /// Whether a query has failed on a table or column that the meta schema does not have in its present format.

@@ -33,7 +33,7 @@ impl Unreadable {
 
     /// # Errors
     /// `found` is later than `supported`.
-    pub(crate) fn check_format(found: u64, supported: u64) -> Result<(), Self> {
+    pub fn check_format(found: u64, supported: u64) -> Result<(), Self> {
         if found > supported {
             return Err(Self::Newer { found, supported });
         }

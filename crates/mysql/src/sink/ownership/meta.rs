@@ -4,6 +4,7 @@
 //! its name. All tables are InnoDB, because they must commit and roll back together with the replicated rows.
 
 use itertools::Itertools;
+use peer_replication::formats;
 use peer_replication::ids::JobId;
 use peer_replication::scope::ProtectedSchemas;
 use peer_schema::quote;
@@ -269,6 +270,9 @@ impl Meta {
             let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&self.schema));
             session.execute(sql).await?;
         }
+        // A later format may have no table `fence`.
+        let format = meta_schema::read_format(session, &self.schema).await?;
+        Unreadable::check_format(format.unwrap_or_default(), formats::META_SCHEMA).map_err(|error| self.refusal(&error))?;
         self.create_tables(session).await?;
         session.execute(format_statement(&self.schema)).await.map(drop)
     }
