@@ -147,7 +147,7 @@ fn unusable(path: &Path, error: &io::Error) -> CommandError {
     CommandError::local(
         &what,
         &error.to_string(),
-        "a writable location for snapshots",
+        "a path that this user can access",
         "check the path, its permissions and the disk",
     )
 }

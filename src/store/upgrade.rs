@@ -4,14 +4,14 @@
 //! repeats every step at its next start. The store's file lock keeps a running peer of any version out.
 
 use std::fs;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use peer_flow::crash_point;
 use peer_flow::disk::StoreError;
 use peer_flow::disk::files::{failed, sync_folder};
 use peer_flow::login::ServerTrust;
-use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
+use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore, read_password_file};
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::formats;
 use peer_replication::scope::AllowedSchemas;
@@ -123,11 +123,14 @@ fn replace_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
             .truncate(true)
             .mode(0o600)
             .open(&draft)?;
+        file.set_permissions(fs::Permissions::from_mode(0o600))?;
         std::io::Write::write_all(&mut file, content)?;
         file.sync_all()?;
         fs::rename(&draft, path)
     };
-    write().map_err(|error| failed("write", path, &error))?;
+    // A partial draft would keep a full disk full.
+    let written = write().inspect_err(|_| drop(fs::remove_file(&draft)));
+    written.map_err(|error| failed("write", path, &error))?;
     sync_folder(path)
 }
 
@@ -152,10 +155,15 @@ fn upgrade_secret(secrets: &SecretStore, name: &str, upgrade: &SecretUpgrade) ->
             let Some(password) = local_password(password) else {
                 warn!(
                     "cannot read a job's password from {password:?}; if this machine may run the task, \
-                     run `peer secret set {name} --for {endpoint} --use {allowed}`"
+                     run `peer secret set {name} --for {endpoint} --use {allowed}` with this peer's --config or --data-dir"
                 );
                 return Ok(());
             };
+            if let NewPassword::File(path) = &password
+                && let Err(error) = read_password_file(path)
+            {
+                warn!(secret = name, %error, "a job cannot use its password file until this is fixed");
+            }
             let policy = SecretPolicy::new([*allowed], AllowedSchemas::default());
             secrets.set(
                 name,

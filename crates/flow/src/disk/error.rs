@@ -69,7 +69,7 @@ impl StoreError {
                 shown(path),
                 format!("cannot {operation}: {reason}"),
                 "a directory that this user can write to",
-                "make sure that the directory exists, belongs to the user who runs peer, and has free space",
+                "make sure that the user who runs peer can write to the directory and its files, and that the disk has free space",
             ),
             Self::Write { path, reason } => Diagnostic::new(
                 ErrorCode::DataDirUnusable,
