@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
@@ -69,35 +70,61 @@ fn p25_old_source_of_a_promoted_standby_rejoins() {
     );
 }
 
-/// The three oldest releases hashed a definition in other ways, so the journal cannot tell whether their statement has run.
 #[test]
 #[ignore = "needs MySQL"]
-fn p25_begun_exchange_of_column_names_runs_despite_an_old_hash() {
+fn p25_rename_of_an_index_that_an_old_release_began_is_run() {
+    assert_begun_change_runs_once("RENAME KEY name TO one, COMMENT 'people'", false);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_exchange_of_names_that_an_old_release_ran_is_not_repeated() {
+    assert_begun_change_runs_once("RENAME COLUMN name TO city, RENAME COLUMN city TO name", true);
+}
+
+/// The release's last journal entry has its hash of the table as it is now, which is the hash before the next statement.
+fn assert_begun_change_runs_once(clauses: &str, has_run: bool) {
     let archive = Archive::unpack("8e7c427", "cluster");
     archive.start_servers();
     warm_login_caches(&archive);
-    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
-    archive.sql(
-        "source",
-        "ALTER TABLE shop.orders ADD a INT DEFAULT 1, ADD b INT DEFAULT 1; UPDATE shop.orders SET b = 2",
-    );
-    await_caught_up(&archive, &peers[0], "source", "shop");
-    drop(peers);
-
-    let exchange = "ALTER TABLE shop.orders RENAME COLUMN a TO b, RENAME COLUMN b TO a";
-    let executed = archive.sql("source", &format!("{exchange}; SELECT @@gtid_executed"));
+    let statement = format!("ALTER TABLE shop.customers {clauses}");
+    let executed = archive.sql("source", &format!("{statement}; SELECT @@gtid_executed"));
     let gtid = format!("{}:{}", &executed[..36], executed.rsplit('-').next().unwrap());
     archive.sql(
         "target",
         &format!(
-            "SET sql_log_bin = 0; DELETE FROM peer_meta.ddl_journal WHERE job = 'shop'; \
-             INSERT INTO peer_meta.ddl_journal (job, incarnation, commit_seq, gtid, statement, state, before_hash, after_hash) \
-             SELECT job, incarnation, commit_seq, '{gtid}', '{exchange}', 'intent', 'old', 'old' FROM peer_meta.progress WHERE job = 'shop'"
+            "SET sql_log_bin = 0; UPDATE peer_meta.ddl d JOIN peer_meta.progress p USING (job) SET d.seq = p.seq, \
+                 gtid = '{gtid}', statement = \"{statement}\", state = 'intent', before_hash = after_hash WHERE job = 'shop'"
         ),
     );
+    if has_run {
+        archive.sql("target", &statement);
+    }
     let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
     await_caught_up(&archive, &peers[0], "source", "shop");
-    assert_eq!(archive.sql("target", "SELECT DISTINCT a, b FROM shop.orders"), "2\t1");
+    let query = "SHOW CREATE TABLE shop.customers; SELECT name, city FROM shop.customers ORDER BY id";
+    assert_eq!(archive.sql("target", query), archive.sql("source", query),);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_job_without_tables_continues() {
+    let archive = Archive::unpack("66e3f37e", "cluster");
+    archive.start_servers();
+    archive.sql("source", "SET sql_log_bin = 0; DROP TABLE crm.leads");
+    archive.sql(
+        "target",
+        "SET sql_log_bin = 0; DROP TABLE crm_eu.leads; DELETE FROM peer_meta.table_definition WHERE job = 'filtered'; \
+         DELETE FROM peer_meta.copy WHERE job = 'filtered'",
+    );
+    archive.sql(
+        "source",
+        "CREATE TABLE crm.leads (id INT PRIMARY KEY, region CHAR(2), name TEXT, card TEXT); \
+         INSERT INTO crm.leads VALUES (7, 'eu', 'new', '')",
+    );
+    let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &binary_under_test()));
+    await_caught_up(&archive, &peers[0], "source", "filtered");
+    assert_eq!(archive.sql("target", "SELECT id, name FROM crm_eu.leads"), "7\tnew");
 }
 
 #[test]
@@ -146,6 +173,15 @@ fn p25_loop_is_found_in_a_schema_before_and_during_its_upgrade() {
                 .ok_or(Pending::seen(report))
         });
     };
+    await_loop(false);
+
+    // An owner that is busy with a long statement sends no heartbeat.
+    let mut busy = archive.runtime.block_on(archive.server("source").conn());
+    let register =
+        "DO GET_LOCK('busy', 0); INSERT INTO peer_meta.session VALUES ('to-shanghai', 1, 1, CONNECTION_ID(), 'busy', NOW())";
+    archive.runtime.block_on(busy.query_drop(register)).unwrap();
+    await_loop(true);
+    archive.runtime.block_on(busy.disconnect()).unwrap();
     await_loop(false);
 
     archive.sql(

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `peer.redb`, secrets and relay logs | [`data_dir`] | `src/store/upgrade.rs` |
 //! | A snapshot file | [`snapshot`] | `peer cluster snapshot` |
-//! | `peer_meta` | [`meta_schema`], [`table`] | `crates/mysql/src/sink/ownership/upgrade.rs` |
+//! | `peer_meta` | [`meta_schema`], [`table`], [`journal`] | `crates/mysql/src/sink/ownership/upgrade.rs` |
 //! | Kafka's meta topic | [`meta_topic`] | `crates/kafka/src/state/meta.rs` |
 //!
 //! Formats 1 to 5 have no number of their own, so they are recognized by their shape. Every conversion leaves a current value
@@ -22,6 +22,7 @@ pub mod data_dir;
 mod fields;
 mod job_document;
 pub mod job_record;
+pub mod journal;
 pub mod meta_schema;
 pub mod meta_topic;
 mod registers;

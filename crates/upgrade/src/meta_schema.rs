@@ -185,6 +185,9 @@ impl MetaFacts {
                 ));
             }
         };
+        if !DEFINITION_TABLES.iter().any(|table| self.columns.contains_key(*table)) {
+            return Err(Unreadable::damaged("its table of definitions", "it is missing"));
+        }
         steps.extend(self.fencing_steps(schema));
         steps.extend(self.conversion_steps(schema));
         steps.extend([record_format, set_comment(UPGRADED_COMMENT)]);
@@ -200,12 +203,34 @@ impl MetaFacts {
     pub fn older_job_query(&self, schema: &str, job: &str) -> String {
         let is_running = match self.fence_comment.as_str() {
             UPGRADING_COMMENT | UPGRADED_COMMENT => "FALSE".to_owned(),
-            _ => format!("job IN ({})", self.owners_query(schema, "job")),
+            _ => format!(
+                "job IN ({}) OR job IN ({})",
+                self.owners_query(schema, "job"),
+                self.sessions_query(schema, "job")
+            ),
         };
-        let progress = quote::qualified(schema, "progress");
+        let incarnation = if self.has("progress", "inc") { "inc" } else { "incarnation" };
         format!(
-            "SELECT source_uuid, {is_running} FROM {progress} WHERE job = {}",
+            "SELECT source_uuid, {is_running} FROM {} WHERE job = {} ORDER BY {incarnation} DESC LIMIT 1",
+            quote::qualified(schema, "progress"),
             quote::text(job)
+        )
+    }
+
+    fn connection_column(&self) -> &'static str {
+        if self.has("session", "conn_id") {
+            "conn_id"
+        } else {
+            "connection_id"
+        }
+    }
+
+    /// Returns the query for a column of `session`, for the sessions that are still connected.
+    fn sessions_query(&self, schema: &str, column: &str) -> String {
+        format!(
+            "SELECT {column} FROM {} WHERE IS_USED_LOCK(lock_name) = {}",
+            quote::qualified(schema, "session"),
+            self.connection_column()
         )
     }
 
@@ -233,15 +258,9 @@ impl MetaFacts {
 
     /// Every commit checks the epoch in `progress`, and no owner has epoch 0. The comment keeps an old peer from taking a new one.
     fn fencing_steps(&self, schema: &str) -> [MetaStep; 2] {
-        let id = if self.has("session", "conn_id") {
-            "conn_id"
-        } else {
-            "connection_id"
-        };
-        let [session, progress] = ["session", "progress"].map(|table| quote::qualified(schema, table));
         [
-            MetaStep::KillSessions(format!("SELECT {id} FROM {session} WHERE IS_USED_LOCK(lock_name) = {id}")),
-            MetaStep::Execute(format!("UPDATE {progress} SET epoch = 0")),
+            MetaStep::KillSessions(self.sessions_query(schema, self.connection_column())),
+            MetaStep::Execute(format!("UPDATE {} SET epoch = 0", quote::qualified(schema, "progress"))),
         ]
     }
 
@@ -311,7 +330,9 @@ mod tests {
         MetaFacts {
             fence_comment: comment.to_owned(),
             format,
-            columns: [("copy".to_owned(), [copy_column.to_owned()].into())].into(),
+            columns: [("copy", copy_column), ("table_definition", "definition")]
+                .map(|(table, column)| (table.to_owned(), [column.to_owned()].into()))
+                .into(),
         }
     }
 
@@ -333,6 +354,13 @@ mod tests {
         let facts = facts(UPGRADING_COMMENT, Some(formats::META_SCHEMA), "rows_written");
         assert!(!facts.is_readable());
         assert!(facts.plan("m").expect("a plan").contains(&MetaStep::ConvertDocuments));
+    }
+
+    #[test]
+    fn older_schema_without_definitions_is_refused() {
+        let mut facts = facts(FENCE_COMMENT, None, "last_key");
+        facts.columns.remove("table_definition");
+        assert!(facts.plan("m").is_err_and(|error| error.to_string().contains("definitions")));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use peer_replication::check::circular::Upstream;
 use peer_replication::check::overlap::{Certainty, JobTableInfo, OverlappingTable};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::job::JobSpec;
 use peer_replication::scope::RowSubset;
 use peer_schema::quote;
@@ -56,7 +57,7 @@ pub(crate) async fn on_target(
         } else {
             "TRUE".to_owned()
         };
-        found.extend(writers_in_schema(session, &tables, schema, is_ours, &others).await);
+        found.extend(writers_in_schema(session, &tables, schema, is_ours, &others).await?);
     }
     Ok(found)
 }
@@ -84,7 +85,7 @@ pub(crate) async fn upstream(
                 )
             },
         );
-        for writer in writers_in_schema(session, &tables, schema, true, &jobs).await {
+        for writer in writers_in_schema(session, &tables, schema, true, &jobs).await? {
             let job = quote::text(&writer.job);
             let [sessions, progress, fence, heartbeat] =
                 ["session", "progress", "fence", "heartbeat"].map(|table| quote::qualified(schema, table));
@@ -130,26 +131,28 @@ async fn writers_in_schema(
     schema: &str,
     is_ours: bool,
     jobs: &str,
-) -> Vec<OverlappingTable> {
-    // A schema is upgraded only when one of its jobs runs.
-    for definitions in DEFINITION_TABLES.map(|table| quote::qualified(schema, table)) {
-        if let Some(writers) = writers_in_table(session, tables, &definitions, is_ours, jobs).await {
-            return writers;
+) -> Result<Vec<OverlappingTable>, Error> {
+    // A schema is upgraded only when one of its jobs runs. That renames the table, possibly between two of these queries.
+    let [present, former] = DEFINITION_TABLES.map(|table| quote::qualified(schema, table));
+    for definitions in [&present, &former, &present] {
+        match writers_in_table(session, tables, definitions, is_ours, jobs).await {
+            Err(error) if is_of_another_format(&error) || error.code() == ErrorCode::MissingPrivilege => {}
+            writers => return writers,
         }
     }
-    Vec::new()
+    Ok(Vec::new())
 }
 
-/// Returns `None` if `definitions`, the quoted name of a table of definitions, cannot be read.
+/// `definitions` is the quoted name of a table of definitions.
 async fn writers_in_table(
     session: &mut Session,
     tables: &[&TableName],
     definitions: &str,
     is_ours: bool,
     jobs: &str,
-) -> Option<Vec<OverlappingTable>> {
+) -> Result<Vec<OverlappingTable>, Error> {
     let sql = format!("SELECT job, schema_name, table_name, {TARGET_NAME} FROM {definitions} WHERE {jobs}");
-    let rows = session.rows::<(String, String, String, String)>(sql).await.ok()?;
+    let rows = session.rows::<(String, String, String, String)>(sql).await?;
     let wanted: HashSet<String> = tables.iter().map(|table| table.to_string().to_lowercase()).collect();
     let mut writers = Vec::new();
     for (job, source_schema, source_table, target) in rows {
@@ -162,7 +165,7 @@ async fn writers_in_table(
             quote::text(&source_schema),
             quote::text(&source_table)
         );
-        let text = session.first::<String>(sql).await.ok().flatten().unwrap_or_default();
+        let text = session.first::<String>(sql).await?.unwrap_or_default();
         // If the definition cannot be parsed, for example because another version of `peer` wrote it, assume that the job writes
         // all rows.
         let definition = serde_json::from_str::<TableSchema>(&text);
@@ -178,5 +181,5 @@ async fn writers_in_table(
             is_hidden: !is_ours,
         });
     }
-    Some(writers)
+    Ok(writers)
 }

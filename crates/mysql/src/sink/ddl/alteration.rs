@@ -731,8 +731,7 @@ impl TargetChange {
             Some(unmet.is_empty()).filter(|_| !is_unchanged(&self.before, &self.current))
         } else {
             // Only names or options change, unless the statement discards values, which is safe to repeat.
-            let is_repeatable = !self.intent.dropped_columns.is_empty() || self.intent.removes_rows();
-            Some(attempt.is_begun()).filter(|_| !is_repeatable && !self.has_old_column_names())
+            Some(attempt.is_begun()).filter(|_| self.intent.dropped_columns.is_empty() && !self.intent.removes_rows())
         };
         match verdict(attempt, &definition_hash(&self.current), has_effect) {
             TakeoverDecision::Unclear => {
@@ -740,15 +739,6 @@ impl TargetChange {
             }
             decision => Ok(decision == TakeoverDecision::Done),
         }
-    }
-
-    /// Whether the statement exchanges the names of columns, and the table shows that it has not run, whatever the journal says.
-    fn has_old_column_names(&self) -> bool {
-        let [before, current, after] = [&self.before, &self.current, &self.after].map(|table| {
-            let names = table.columns.iter().map(|column| &column.name);
-            names.filter(|name| self.before.column(name).is_some()).collect::<Vec<_>>()
-        });
-        current == before && before != after
     }
 
     /// Whether an operator added or renamed the columns before the source did, so that the statement would fail.

@@ -7,11 +7,13 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use peer_flow::crash_point;
+use peer_replication::ddl::takeover::definition_hash;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobName};
 use peer_replication::job::MysqlSink;
 use peer_schema::quote;
 use peer_schema::stable_hash::{hash64, hex256};
 use peer_schema::table::TableSchema;
+use peer_upgrade::journal::former_hash;
 use peer_upgrade::meta_schema::MetaStep;
 use peer_upgrade::table::{self, PROVISIONAL_FIELD};
 use serde_json::{Value, json};
@@ -19,6 +21,7 @@ use tracing::{info, warn};
 
 use crate::error::Error;
 use crate::meta_schema::read_facts;
+use crate::schema::inspect;
 use crate::session::Session;
 use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::meta::{Meta, job_condition};
@@ -99,7 +102,9 @@ async fn execute(session: &mut Session, meta: &Meta, step: &MetaStep) -> Result<
         MetaStep::Execute(sql) => session.execute(sql).await.map(drop),
         MetaStep::CreateMissingTables => meta.create_tables(session).await,
         MetaStep::ConvertDocuments => {
-            let jobs = format!("SELECT DISTINCT job, incarnation FROM {}", meta.table("table_definition"));
+            // A job without tables has only a catalog.
+            let [definitions, catalogs] = ["table_definition", "catalog"].map(|table| meta.table(table));
+            let jobs = format!("SELECT job, incarnation FROM {definitions} UNION SELECT job, incarnation FROM {catalogs}");
             for (name, incarnation) in session.rows::<(String, u64)>(jobs).await? {
                 let job = JobId::new(JobName(name), Incarnation(incarnation));
                 session.execute("BEGIN").await?;
@@ -122,7 +127,8 @@ fn waiting(meta: &Meta, awaited: &str, fix: &str) -> Error {
 
 /// A document that cannot be converted is left as it is. It then stops its own job, and no other.
 async fn convert_documents(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
-    for row in definitions(session, meta, job, "TRUE").await? {
+    let rows = definitions(session, meta, job, "TRUE").await?;
+    for row in &rows {
         match table::upgrade_definition(&row.definition) {
             Ok(Some(converted)) => row.replace(session, meta, job, &converted).await?,
             Ok(None) => {}
@@ -144,9 +150,11 @@ async fn convert_documents(session: &mut Session, meta: &Meta, job: &JobId) -> R
             Err(error) => warn!(%job, %error, "cannot upgrade a catalog"),
         }
     }
-    if !session
-        .exists(format!("SELECT 1 FROM {}", meta.job_rows("scope", job)))
-        .await?
+    // A scope without tables would mean all of them.
+    if !rows.is_empty()
+        && !session
+            .exists(format!("SELECT 1 FROM {}", meta.job_rows("scope", job)))
+            .await?
     {
         let tables = progress_store::read_tables(session, meta, job).await?;
         let scope = table::derive_scope(&tables).map_err(|error| meta.refusal(&error))?;
@@ -157,7 +165,8 @@ async fn convert_documents(session: &mut Session, meta: &Meta, job: &JobId) -> R
     Ok(())
 }
 
-/// Completes the contracts that an upgrade has left provisional. Nothing is written unless the job still has `epoch`.
+/// Completes the contracts that an upgrade has left provisional, and converts the journal. Nothing is written unless the job still
+/// has `epoch`.
 pub(crate) async fn settle_contracts(
     session: &mut Session,
     meta: &Meta,
@@ -174,6 +183,11 @@ pub(crate) async fn settle_contracts(
     if rows.is_empty() {
         return Ok(());
     }
+    let mut tables = Vec::new();
+    for row in &rows {
+        tables.push(progress_store::parse_definition(session, &row.definition)?);
+    }
+    let rehash = rehash_statement(session, meta, job, &tables).await?;
     session.execute("BEGIN").await?;
     let settling = async {
         let fence = format!(
@@ -188,8 +202,10 @@ pub(crate) async fn settle_contracts(
         }
         let copied = format!("SELECT schema_name, table_name FROM {}", meta.job_rows("copy", job));
         let copied: HashSet<(String, String)> = session.rows(copied).await?.into_iter().collect();
-        for row in rows {
-            let mut table: TableSchema = progress_store::parse_definition(session, &row.definition)?;
+        if let Some(sql) = rehash {
+            session.execute(sql).await?;
+        }
+        for (row, mut table) in rows.iter().zip(tables) {
             let has_copied = copied.contains(&(row.schema.clone(), row.table.clone()));
             table::settle_contract(&mut table, sink, has_copied);
             row.replace(session, meta, job, &json!(table).to_string()).await?;
@@ -200,6 +216,38 @@ pub(crate) async fn settle_contracts(
     let ended = session.execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
     crash_point::pass("upgrade-contracts");
     outcome.and(ended.map(drop))
+}
+
+/// Returns the statement that gives an unfinished schema change today's hash of its table; `None` if that table has changed since.
+async fn rehash_statement(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    tables: &[TableSchema],
+) -> Result<Option<String>, Error> {
+    let sql = format!(
+        "SELECT before_hash FROM {} AND state = 'intent'",
+        meta.job_rows("ddl_journal", job)
+    );
+    let Some(recorded) = session.first::<String>(sql).await? else {
+        return Ok(None);
+    };
+    for name in tables.iter().map(TableSchema::target_name) {
+        // Read in this order, because the former owner's statement may complete in between.
+        let Some(definition) = inspect::definition(session, name).await? else {
+            continue;
+        };
+        let printed: Option<(String, Vec<u8>)> = session.first(format!("SHOW CREATE TABLE {}", quote::table(name))).await?;
+        if printed.is_some_and(|(_, text)| former_hash(&String::from_utf8_lossy(&text)) == recorded) {
+            return Ok(Some(format!(
+                "UPDATE {} SET before_hash = '{}' WHERE {} AND state = 'intent'",
+                meta.table("ddl_journal"),
+                definition_hash(&definition),
+                job_condition(job)
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// A row of `table_definition`.
