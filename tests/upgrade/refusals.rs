@@ -157,6 +157,12 @@ fn upgrade_waits_for_an_older_owner_and_unreadable_data_stops_only_its_job() {
     assert_eq!(archive.sql("target", damaged), definition);
     assert_eq!(archive.read("sh-1/relay/relayed.1/1.json"), "{");
 
+    archive.sql(
+        "target",
+        "SET sql_log_bin = 0; UPDATE peer_meta.table_definition SET definition = LEFT(definition, 40) WHERE job = 'filtered'",
+    );
+    assert_eq!(peers[0].json(&["check", "jobs/shop.toml"])["ok"], true);
+
     for (damage, cause) in [
         (
             "UPDATE peer_meta.scope SET definition = 'garbage' WHERE job = ''",

@@ -19,9 +19,11 @@ const INVALID_JSON: u16 = 3141;
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
 pub(crate) const MARK: &str = "peer_meta_mark";
 
-/// SQL expression for the target's `SCHEMA.TABLE` name in a row of `table_definition`.
-pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
-    COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name))";
+/// SQL expression for the target's `SCHEMA.TABLE` name in a row of `table_definition`. A damaged definition gives the source's name,
+/// so that it does not fail the queries of other jobs.
+pub const TARGET_NAME: &str = "IF(JSON_VALID(definition), \
+    CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
+    COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name)), CONCAT_WS('.', schema_name, table_name))";
 
 /// Whether a meta schema can hold a table of this name.
 pub(crate) fn is_own_table(name: &str) -> bool {
