@@ -69,7 +69,7 @@ impl StoreError {
                 shown(path),
                 format!("cannot {operation}: {reason}"),
                 "a directory that this user can write to",
-                "make sure that the user who runs peer can write to the directory and its files, and that the disk has free space",
+                "make sure that the directory exists and has free space, and that the user who runs peer can write to it and its files",
             ),
             Self::Write { path, reason } => Diagnostic::new(
                 ErrorCode::DataDirUnusable,
