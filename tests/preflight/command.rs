@@ -1,5 +1,6 @@
 //! `peer check` and the check of a submit with real peers: who looks, what is refused, what is waited for.
 
+use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
@@ -438,4 +439,39 @@ fn loop_that_forms_before_the_first_commit_is_refused() {
     cluster.await_failure("PEER2062");
     cluster.await_rows(servers().target, "1a,2b");
     cluster.await_rows(servers().source, "1a,2b");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn job_starts_although_another_meta_schema_is_dropped_while_it_is_read() {
+    let cluster = TestCluster::builder("dropped")
+        .one_peer()
+        .private_source(&[])
+        .tables(&["t"])
+        .build();
+    accounts::grant_for_job_file(&["submit", &cluster.file()]);
+    // The job lists both schemas, and then reads them in this order.
+    for schema in ["{}_first", "{}_second"] {
+        cluster.on_source(&[
+            &format!("CREATE DATABASE {schema}"),
+            &format!("CREATE TABLE {schema}.fence (job INT) COMMENT 'peer-meta version 1'"),
+            &format!("CREATE TABLE {schema}.table_definition (job INT)"),
+            &format!("GRANT SELECT ON {schema}.* TO {}", accounts::SOURCE),
+        ]);
+    }
+    let mut locker = cluster.runtime.block_on(cluster.source.conn());
+    let locking = locker.query_drop(cluster.expand("LOCK TABLES {}_first.table_definition WRITE"));
+    cluster.runtime.block_on(locking).unwrap();
+    cluster.submit_unchecked();
+    until("the job waits for the first schema", || {
+        let waiters = cluster.source.metadata_lock_waiters("table_definition");
+        cluster.runtime.block_on(waiters).pop()
+    });
+
+    cluster.on_source(&["DROP DATABASE {}_second"]);
+    cluster.runtime.block_on(locker.disconnect()).unwrap();
+    let status = cluster.await_status("the job streams or fails", |status| {
+        status["state"] == "streaming" || status["state"] == "failed"
+    });
+    assert_eq!(status["state"], "streaming", "{status:#}");
 }

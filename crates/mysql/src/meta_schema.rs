@@ -12,6 +12,7 @@ use peer_upgrade::meta_schema::{FORMER_TABLES, MetaFacts, format_query};
 use crate::error::Error;
 use crate::session::Session;
 
+const NO_SUCH_SCHEMA: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1146;
 const NO_SUCH_COLUMN: u16 = 1054;
 const INVALID_JSON: u16 = 3141;
@@ -95,9 +96,9 @@ pub(crate) async fn read_format(session: &mut Session, schema: &str) -> Result<O
     }
 }
 
-/// Whether a query has failed on a table or column that the meta schema does not have in its present format.
-pub(crate) fn is_of_another_format(error: &Error) -> bool {
-    matches!(error.server_code(), Some(NO_SUCH_TABLE | NO_SUCH_COLUMN))
+/// Whether a query has failed because the meta schema has another format, or was dropped after it was listed.
+pub(crate) fn is_missing_object(error: &Error) -> bool {
+    matches!(error.server_code(), Some(NO_SUCH_SCHEMA | NO_SUCH_TABLE | NO_SUCH_COLUMN))
 }
 
 /// Returns the `server_uuid` of a job's source, and whether the job runs, from a schema whose upgrade is not complete.
@@ -106,7 +107,7 @@ pub(crate) async fn read_older_job(session: &mut Session, schema: &str, job: &st
         return Ok(None);
     };
     match session.first(facts.older_job_query(schema, job)).await {
-        Err(error) if is_of_another_format(&error) => Err(Error::waiting(
+        Err(error) if is_missing_object(&error) => Err(Error::waiting(
             format!("schema {schema}"),
             "another peer to upgrade it",
             "a meta schema in the current format",

@@ -19,7 +19,7 @@ use peer_upgrade::meta_schema::DEFINITION_TABLES;
 
 use crate::connector::Connector;
 use crate::error::Error;
-use crate::meta_schema::{TARGET_NAME, is_of_another_format, read_older_job};
+use crate::meta_schema::{TARGET_NAME, is_missing_object, read_older_job};
 use crate::session::Session;
 
 /// An owner that has no session and has been silent for this long is not running.
@@ -100,7 +100,7 @@ pub(crate) async fn upstream(
                 SILENCE_MAX.as_secs()
             );
             let row = match session.first::<(String, bool)>(sql).await {
-                Err(error) if is_of_another_format(&error) => read_older_job(session, schema, &writer.job).await?,
+                Err(error) if is_missing_object(&error) => read_older_job(session, schema, &writer.job).await?,
                 row => row?,
             };
             let (source_uuid, is_running) = row.unwrap_or_default();
@@ -136,7 +136,7 @@ async fn writers_in_schema(
     let [present, former] = DEFINITION_TABLES.map(|table| quote::qualified(schema, table));
     for definitions in [&present, &former, &present] {
         match writers_in_table(session, tables, definitions, is_ours, jobs).await {
-            Err(error) if is_of_another_format(&error) || error.code() == ErrorCode::MissingPrivilege => {}
+            Err(error) if is_missing_object(&error) || error.code() == ErrorCode::MissingPrivilege => {}
             writers => return writers,
         }
     }
