@@ -81,6 +81,9 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     // The old release must be able to use the meta schema and the meta topic after the new one.
     let [source, sink] = peers;
     let source = restart_as(&archive, source, "sh-1", &new);
+    let with_token = ["jobs", "--token-file", "viewer.token"];
+    sink.json(&with_token);
+    source.json(&["token", "remove", "viewer"]);
     drop(sink);
     fs::rename(
         archive.folder.join("bj-1/peer.redb.before-6"),
@@ -88,6 +91,12 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     )
     .unwrap();
     let peers = [source, ReleasedPeer::start(&archive, "bj-1", &old)];
+    until("the downgraded peer rejects the removed token", || {
+        peers[1]
+            .try_json(&with_token)
+            .err()
+            .filter(|error| error.contains("PEER2204"))
+    });
     assert_jobs_follow(&archive, &peers, 3);
 
     let [source, sink] = peers;
