@@ -85,7 +85,7 @@ pub(crate) async fn read_facts(session: &mut Session, schema: &str) -> Result<Op
 /// Returns the format that a schema records, if any.
 pub(crate) async fn read_format(session: &mut Session, schema: &str) -> Result<Option<u64>, Error> {
     match session.first::<Option<u64>>(format_query(schema)).await {
-        Err(error) if error.server_code() == Some(NO_SUCH_TABLE) => Ok(None),
+        Err(error) if matches!(error.server_code(), Some(NO_SUCH_SCHEMA | NO_SUCH_TABLE)) => Ok(None),
         Err(error) if error.server_code() == Some(INVALID_JSON) => Err(Error::unsuitable(
             format!("table {schema}.scope"),
             "a row with an empty `job` that is not JSON",
