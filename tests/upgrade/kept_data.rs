@@ -73,17 +73,24 @@ fn p25_old_source_of_a_promoted_standby_rejoins() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p25_rename_of_an_index_that_an_old_release_began_is_run() {
-    assert_begun_change_runs_once("RENAME KEY name TO one, COMMENT 'people'", false);
+    assert_begun_change_runs_once("RENAME KEY name TO one, COMMENT 'people'", "after_hash", false);
+}
+
+/// Some releases completed the server's text before they hashed it, so the upgrade does not recognize every table.
+#[test]
+#[ignore = "needs MySQL"]
+fn p25_rename_of_an_index_is_run_although_its_old_hash_is_unknown() {
+    assert_begun_change_runs_once("RENAME KEY name TO one, COMMENT 'people'", "REVERSE(after_hash)", false);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p25_exchange_of_names_that_an_old_release_ran_is_not_repeated() {
-    assert_begun_change_runs_once("RENAME COLUMN name TO city, RENAME COLUMN city TO name", true);
+    assert_begun_change_runs_once("RENAME COLUMN name TO city, RENAME COLUMN city TO name", "after_hash", true);
 }
 
-/// The release's last journal entry has its hash of the table as it is now, which is the hash before the next statement.
-fn assert_begun_change_runs_once(clauses: &str, has_run: bool) {
+/// `after_hash` in the release's last journal entry is its hash of the table as it is now, before the next statement.
+fn assert_begun_change_runs_once(clauses: &str, before_hash: &str, has_run: bool) {
     let archive = Archive::unpack("8e7c427", "cluster");
     archive.start_servers();
     warm_login_caches(&archive);
@@ -94,7 +101,7 @@ fn assert_begun_change_runs_once(clauses: &str, has_run: bool) {
         "target",
         &format!(
             "SET sql_log_bin = 0; UPDATE peer_meta.ddl d JOIN peer_meta.progress p USING (job) SET d.seq = p.seq, \
-                 gtid = '{gtid}', statement = \"{statement}\", state = 'intent', before_hash = after_hash WHERE job = 'shop'"
+                 gtid = '{gtid}', statement = \"{statement}\", state = 'intent', before_hash = {before_hash} WHERE job = 'shop'"
         ),
     );
     if has_run {

@@ -4,17 +4,53 @@
 //! are compared by hash. Apart from the job, only an operator is expected to change the table, either to fix the cause of a
 //! rejected statement or to apply the change by hand.
 
-use peer_schema::definition::{ServerVersion, TableDefinition};
+use std::collections::HashSet;
+
+use peer_schema::definition::{IndexOrigin, ServerVersion, TableChange, TableDefinition};
 use peer_schema::stable_hash::hex256;
 
 /// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
 pub fn definition_hash(definition: &TableDefinition) -> String {
-    let text = String::from(TableDefinition {
+    hex256(stable_text(definition).as_bytes())[..60].to_owned()
+}
+
+fn stable_text(definition: &TableDefinition) -> String {
+    String::from(TableDefinition {
         counter: None,
         server: ServerVersion::default(),
         ..definition.clone()
-    });
-    hex256(text.as_bytes())[..60].to_owned()
+    })
+}
+
+/// Returns `has_effect` for [`verdict`], for a begun change of only names, comments or options.
+///
+/// A different hash does not prove that such a change has run: an operator may have changed something else, and a hash from before
+/// an upgrade may differ although the table does not. If `current` has neither the old nor the new form of any changed line, the
+/// change is repeated, unless it renames something, because a second exchange of names would undo the first.
+pub fn wording_effect(change: TableChange<'_>, current: &TableDefinition) -> Option<bool> {
+    let [before, after, current] = [change.before, change.after, current].map(comparable_lines);
+    let (added, removed) = (&after - &before, &before - &after);
+    let renames = !change.intent.renamed_columns.is_empty() || !change.intent.renamed_indexes.is_empty();
+    if !added.is_disjoint(&current) {
+        Some(true)
+    } else if renames && !added.is_empty() && removed.is_disjoint(&current) {
+        Some(false)
+    } else {
+        None
+    }
+}
+
+/// Returns the lines of a definition, without what differs between a modelled table and one that a server has printed.
+fn comparable_lines(definition: &TableDefinition) -> HashSet<String> {
+    let mut table = definition.clone();
+    for index in &mut table.indexes {
+        index.origin = IndexOrigin::User;
+    }
+    for column in &mut table.columns {
+        column.states_collation = true;
+    }
+    let text = stable_text(&table);
+    text.lines().map(|line| line.trim_end_matches(',').to_owned()).collect()
 }
 
 /// A reason for which a statement needs an operator's approval. An approval covers only the reasons that the operator was shown.
@@ -91,8 +127,50 @@ pub fn verdict(attempt: &Attempt, now: &str, has_effect: Option<bool>) -> Takeov
 
 #[cfg(test)]
 mod tests {
+    use peer_schema::definition::ChangeIntent;
+
     use super::TakeoverDecision::{Done, Run, Unclear};
     use super::*;
+
+    fn table(parts: &str, options: &str) -> TableDefinition {
+        let sql = format!("CREATE TABLE t (a int, b int, {parts}) ENGINE=InnoDB {options} DEFAULT CHARSET=latin1");
+        TableDefinition::from_server(&sql, "s", ServerVersion::default()).expect("parses")
+    }
+
+    #[test]
+    fn new_comment_is_set_again_unless_the_table_has_it() {
+        let change = TableChange {
+            before: &table("KEY x (a)", ""),
+            after: &table("KEY x (a)", "COMMENT='new'"),
+            intent: &ChangeIntent::default(),
+        };
+        let effect = |parts, options| wording_effect(change, &table(parts, options));
+        assert_eq!(effect("KEY x (a), KEY z (b)", "AUTO_INCREMENT=7 COMMENT='new'"), Some(true));
+        assert_eq!(effect("KEY x (a), KEY z (b)", ""), None);
+        assert_eq!(effect("KEY x (a)", "COMMENT='other'"), None);
+    }
+
+    #[test]
+    fn exchange_of_names_is_run_only_on_a_table_with_the_old_ones() {
+        let change = TableChange {
+            before: &table("KEY x (a), KEY y (b)", ""),
+            after: &table("KEY y (a), KEY x (b)", ""),
+            intent: &ChangeIntent {
+                renamed_indexes: vec![("x".into(), "y".into()), ("y".into(), "x".into())],
+                ..ChangeIntent::default()
+            },
+        };
+        let effect = |parts| {
+            let mut current = table(parts, "");
+            for index in &mut current.indexes {
+                index.origin = IndexOrigin::Unknown;
+            }
+            wording_effect(change, &current)
+        };
+        assert_eq!(effect("KEY y (a), KEY x (b), KEY z (a, b)"), Some(true));
+        assert_eq!(effect("KEY x (a), KEY y (b), KEY z (a, b)"), None);
+        assert_eq!(effect("KEY y (a, b), KEY x (b, a)"), Some(false));
+    }
 
     #[test]
     fn statement_counts_as_done_only_if_the_definition_changed_and_shows_it() {

@@ -10,7 +10,7 @@ use peer_replication::contract::{
 use peer_replication::ddl::mask_guard::changed_mask;
 use peer_replication::ddl::online_change;
 use peer_replication::ddl::rebuild::RebuildDefinitions;
-use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, definition_hash, verdict};
+use peer_replication::ddl::takeover::{Attempt, TakeoverDecision, definition_hash, verdict, wording_effect};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Disposition, Remedy};
 use peer_replication::redactable;
@@ -729,9 +729,11 @@ impl TargetChange {
         let unmet = self.model().unmet(&self.current);
         let has_effect = if self.model().is_detectable() {
             Some(unmet.is_empty()).filter(|_| !is_unchanged(&self.before, &self.current))
+        } else if attempt.is_begun() && self.intent.dropped_columns.is_empty() && !self.intent.removes_rows() {
+            wording_effect(self.model(), &self.current)
         } else {
-            // Only names or options change, unless the statement discards values, which is safe to repeat.
-            Some(attempt.is_begun()).filter(|_| self.intent.dropped_columns.is_empty() && !self.intent.removes_rows())
+            // The statement has not run, or it discards values, which is safe to repeat.
+            None
         };
         match verdict(attempt, &definition_hash(&self.current), has_effect) {
             TakeoverDecision::Unclear => {
