@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::error::FlowError;
-use peer_flow::sink::OwnershipStore;
+use peer_flow::sink::{OtherWriters, OwnershipStore};
 use peer_kafka::connection::KafkaConnector;
 use peer_kafka::ownership::KafkaOwnership;
 use peer_kafka::target::KafkaTarget;
@@ -26,6 +26,7 @@ use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 use peer_replication::secret::SecretUse;
 use tokio_util::sync::CancellationToken;
 
+use crate::actors::job_table::table::JobTable;
 use crate::actors::sink::args::SinkArgs;
 use crate::actors::sink::task as sink_task;
 
@@ -40,6 +41,18 @@ pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: Cance
             Box::pin(sink_task::run::<KafkaTarget>(args, kafka, stop)).await
         }
     }
+}
+
+/// Returns the cluster's jobs as the possible writers of a job's target tables.
+pub(crate) fn other_writers(jobs: &JobTable) -> OtherWriters {
+    let table = jobs.watch();
+    OtherWriters::new(move || {
+        let view = table.borrow().clone();
+        view.records()
+            .filter(|record| record.is_alive())
+            .filter_map(|record| record.job_spec())
+            .collect()
+    })
 }
 
 /// Tests a login. Returns the reason if it fails, and `None` if it succeeds.

@@ -243,9 +243,7 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
             } else {
                 tables.join(", ")
             };
-            let question = format!(
-                "replace the rows of {tables} on the target with those of the source (for Kafka: publish all rows again)?"
-            );
+            let question = format!("replace the rows of {tables} on the target with those of the source?");
             ("resync", &resync.job, question)
         }
         _ => return Ok(()),

@@ -64,7 +64,7 @@ pub struct Config {
     pub memory_bytes: u64,
     /// Whether this is the private peer of `peer copy`, which checks its one job itself. Not a setting.
     pub is_embedded: bool,
-    /// Maximum size of each spill file, in bytes. A spill file stores the unacknowledged changes of a two-way job.
+    /// Maximum size of each spill file, in bytes. A spill file stores the unacknowledged changes of a two-way job, or the keys of a topic.
     pub spill_bytes: u64,
     pub links: LinkLimits,
     pub secrets: SecretStore,

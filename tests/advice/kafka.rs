@@ -105,12 +105,9 @@ fn generated_columns_that_mariadb_does_not_log_are_computed_or_omitted() {
     PrintedFix::await_for(&cluster, "PEER1318")
         .edit("add [\"twice\"] to `to.plain_columns`", cluster.kafka_job_file(sink))
         .recover(&cluster);
-    let records = cluster.records("t", 3);
+    let records = cluster.records("t", 2);
     assert_eq!(records[1].value["before"]["twice"], 2);
-    assert_eq!(
-        summarize(&records[1..]),
-        [r#"u {"id":1,"n":2,"twice":4}"#, r#"r {"id":1,"n":2,"twice":4}"#]
-    );
+    assert_eq!(summarize(&records[1..]), [r#"u {"id":1,"n":2,"twice":4}"#]);
 
     cluster.on_source(&["INSERT INTO {}.u (id) VALUES (1)", "DELETE FROM {}.u WHERE id = 1"]);
     cluster.job.table_rule =

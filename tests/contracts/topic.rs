@@ -1,11 +1,15 @@
 //! One cell of the decision table with a Kafka target, as a consumer sees it.
 
+use itertools::Itertools;
 use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
+use peer_replication::stream::TransactionSet;
 
 use super::cell::{is_settled, read};
 use super::statements::{cause, create_tables};
+use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
+use crate::support::consumer::fold;
 use crate::support::kafka::summarize;
 use crate::support::servers::Server;
 use crate::support::wait::until;
@@ -21,7 +25,7 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
         Occupancy::Exclusive => "table = '/t|t_x/'\nto = { table = \"t\" }",
         _ => "table = '/s|t|t_x/'\nto = { table = \"t\" }\nmerge = true",
     };
-    let sink = "debezium.truncates = true\npartition = \"table\"";
+    let sink = "topics.partitions = 3";
     cluster.start_kafka_job(sink);
     if event == TableEvent::NarrowRule {
         let file = cluster.kafka_job_file(sink);
@@ -31,8 +35,19 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
     } else {
         cause(&cluster, event);
     }
-    cluster.await_applied();
-    cluster.await_progress("the job is up to date", is_settled);
+    let executed = cluster.runtime.block_on(source.executed());
+    let status = cluster.await_status("the job has stopped or is up to date", |status| {
+        let applied = TransactionSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
+        let has_rule = event != TableEvent::NarrowRule || cluster.peers.any().log().contains("reconciliation finished");
+        status["failure"].is_object() || has_rule && executed.is_subset_of(&applied) && is_settled(status)
+    });
+    if status["failure"].is_object() {
+        assert!(
+            ["PEER1513", "PEER1836"].contains(&status["problem"]["code"].as_str().unwrap()),
+            "{status:#}"
+        );
+        return Reaction::Stop;
+    }
     let table = if event == TableEvent::RenameTable { "{}.t_x" } else { "{}.t" };
     if event == TableEvent::DropTable {
         cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
@@ -41,25 +56,18 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
     let records = until("the last row is published", || {
         Some(cluster.read_topic("{}.{}.t")).filter(|records| records.iter().any(|record| record.key["id"] == 7))
     });
-    let has_row = |id: u32| {
-        let last = records
-            .iter()
-            .rfind(|record| record.key["id"] == id || record.value["op"] == "t");
-        last.is_some_and(|record| record.value["after"].is_object())
-    };
+    let published: Vec<_> = fold(&records).iter().map(|row| row["id"].parse().unwrap()).sorted().collect();
     let mut rows = read(&cluster, source, table).unwrap();
     if tenancy.occupancy == Occupancy::Shards {
         rows.extend(read(&cluster, source, "{}.s").unwrap());
     }
-    assert!(rows.keys().all(|id| has_row(*id)), "{:#?}", summarize(&records));
-    let is_republished = records.iter().filter(|record| record.key["id"] == 1).count() > 1;
-    let has_old_column = records.last().unwrap().value["after"].get("n").is_some();
-    let has_surplus = has_row(4) && (event == TableEvent::NarrowRule || !rows.contains_key(&4));
+    let expected = rows.into_keys().filter(|id| event != TableEvent::NarrowRule || *id != 4);
+    assert_eq!(expected.collect_vec(), published, "{:#?}", summarize(&records));
+    let is_reconciled = cluster.peers.any().log().contains("reconciliation started");
     match event {
-        TableEvent::LoseColumn | TableEvent::DropColumn | TableEvent::RenameColumn if has_old_column => Reaction::Skip,
-        TableEvent::SurplusRow | TableEvent::NarrowRule if has_surplus => Reaction::Skip,
-        _ if is_republished && event != TableEvent::LoseColumn => Reaction::Resync,
-        _ if has_surplus => Reaction::Skip,
+        // These are the operator's own requests.
+        TableEvent::SurplusRow | TableEvent::NarrowRule => Reaction::Apply,
+        _ if is_reconciled => Reaction::Resync,
         _ => Reaction::Apply,
     }
 }
@@ -81,6 +89,9 @@ fn p1_keyless_table_is_revoked_before_it_is_published_again() {
     cluster.job.table_rule = "";
     cluster.start_kafka_job("");
     cluster.cli(&["resync", &cluster.job.name, "--yes"]);
+    PrintedFix::await_for(&cluster, "PEER1513")
+        .follow("discard their rows", || ())
+        .recover(&cluster);
     assert_eq!(
         summarize(&cluster.records("t", 3)),
         [r#"r {"n":1}"#, "t null", r#"r {"n":1}"#]

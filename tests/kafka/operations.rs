@@ -13,7 +13,7 @@ use crate::support::wait::until;
 const SASL: u16 = 2;
 const MUTUAL_TLS: u16 = 3;
 
-fn with_login(cluster: &mut TestCluster, login: &str) {
+pub(super) fn with_login(cluster: &mut TestCluster, login: &str) {
     with_listener(cluster, SASL, login);
 }
 
@@ -200,7 +200,7 @@ fn unsafe_and_mysql_only_operations_are_refused() {
         "sink.debezium.schemas",
     );
     for command in [
-        &["verify", "{}"][..],
+        &["verify", "{}", "--sample", "5%"][..],
         &["switch", "{}"],
         &["set", "{}", "sink.on_conflict=source-wins"],
     ] {
@@ -244,7 +244,8 @@ fn peer_copy_writes_a_schema_to_kafka_and_can_be_repeated() {
     let cluster = TestCluster::builder("copied").kafka(Broker::shared()).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
     let source = cluster.expand(&format!("mysql://root@127.0.0.1:{}/{{}}", cluster.source.port));
-    for expected in [2, 4] {
+    for (change, expected) in [("DO 0", 2), ("UPDATE {}.t SET v = 'c' WHERE id = 1", 3)] {
+        cluster.on_source(&[change]);
         let mut command = cluster
             .peers
             .any()

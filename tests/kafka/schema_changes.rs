@@ -6,6 +6,8 @@ use crate::support::cluster::TestCluster;
 use crate::support::kafka::summarize;
 use crate::support::servers::servers;
 
+const UNKNOWN: &str = "ALTER TABLE {}.t CHANGE v x ENUM('a', '中') CHARSET latin1";
+
 #[test]
 #[ignore = "needs Kafka"]
 fn rows_use_the_definition_at_their_log_position() {
@@ -40,8 +42,12 @@ fn the_rows_of_a_dropped_table_are_published(cluster: &TestCluster) {
         "DROP TABLE {}.gone",
     ]);
     cluster.on_source(&[&create, &insert]);
-    let (kept, gone) = (cluster.records("kept", 1), cluster.records("gone", 1));
-    assert_eq!((&gone[0].raw_key, summarize(&gone)), (&kept[0].raw_key, summarize(&kept)));
+    let (kept, gone) = (cluster.records("kept", 1), cluster.records("gone", 3));
+    assert_eq!(
+        (&gone[0].raw_key, summarize(&gone[..1])),
+        (&kept[0].raw_key, summarize(&kept))
+    );
+    assert_eq!(gone[1].value["before"], kept[0].value["after"]);
 }
 
 fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
@@ -57,7 +63,12 @@ fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
         "TRUNCATE n",
         "INSERT INTO n VALUES (30, 3, 300)",
     ]);
-    assert_eq!(summarize(&cluster.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
+    assert_eq!(
+        summarize(&cluster.records("m", 6)[..2]),
+        [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]
+    );
+    assert_eq!(cluster.consumed("m"), []);
+    cluster.await_up_to_date();
     cluster.run_while_paused(&["USE {}", "ALTER TABLE n DROP a, RENAME COLUMN b TO c", "DELETE FROM n"]);
     assert_eq!(
         summarize(&cluster.records("n", 4)),
@@ -78,24 +89,35 @@ fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn peer1510_unknown_definition_is_skipped_and_copied_again() {
+fn unknown_definition_is_reconciled() {
     let cluster = TestCluster::builder("unknown").kafka(Broker::shared()).build();
-    cluster.start_kafka_job("debezium.truncates = true");
+    cluster.insert_rows(5, 9);
+    cluster.start_kafka_job("");
     cluster.run_while_paused(&[
-        "ALTER TABLE {}.t CHANGE v x ENUM('a', '中') CHARSET latin1",
-        "INSERT INTO {}.t VALUES (1, 'a')",
+        "DELETE FROM {}.t WHERE id = 5",
+        "UPDATE {}.t SET v = 'a'",
+        UNKNOWN,
+        "DELETE FROM {}.t WHERE id = 6",
     ]);
-    let fix = PrintedFix::await_for(&cluster, "PEER1510");
-    assert!(cluster.read_topic("{}.{}.t").is_empty());
-    fix.recover(&cluster);
-    // No later statement changes the table, so the job also publishes the insert that follows the skipped one.
-    let expected = ["t null", r#"c {"id":1,"x":"a"}"#, r#"r {"id":1,"x":"a"}"#];
-    assert_eq!(summarize(&cluster.records("t", 3)), expected);
+    cluster.assert_topic_equal("t");
 }
 
 #[test]
 #[ignore = "needs Kafka"]
-fn swapped_in_table_is_copied_without_missing_changes() {
+fn peer1510_unknown_definition_stops_a_job_that_needs_every_change() {
+    let mut cluster = TestCluster::builder("unknown").kafka(Broker::shared()).build();
+    cluster.job.table_rule = "on_delete = 'skip'";
+    cluster.start_kafka_job("");
+    cluster.run_while_paused(&[UNKNOWN, "INSERT INTO {}.t VALUES (1, 'a')"]);
+    let fix = PrintedFix::await_for(&cluster, "PEER1510");
+    assert!(cluster.read_topic("{}.{}.t").is_empty());
+    fix.recover(&cluster);
+    cluster.assert_topic_equal("t");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn swapped_in_table_is_reconciled_without_missing_changes() {
     let cluster = TestCluster::builder("swap").kafka(Broker::shared()).build();
     cluster.start_kafka_job("debezium.tombstones = false");
     cluster.run_while_paused(&[
@@ -112,5 +134,6 @@ fn swapped_in_table_is_copied_without_missing_changes() {
         "INSERT INTO u VALUES (7)",
         "RENAME TABLE t TO old, u TO t",
     ]);
-    assert_eq!(summarize(&cluster.records("t", 3))[2], r#"r {"id":7}"#);
+    assert_eq!(summarize(&cluster.records("t", 4))[2..], [r#"r {"id":7}"#, r#"d {"id":2}"#]);
+    cluster.assert_topic_equal("old");
 }

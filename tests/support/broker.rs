@@ -41,13 +41,37 @@ impl Broker {
 
     /// A broker for one test, which finds transactions that are too old within a second.
     pub fn own(name: &str) -> Self {
+        Self::own_with(name, &[])
+    }
+
+    /// Like `own`, with further settings.
+    pub fn own_with(name: &str, further: &[&str]) -> Self {
         let settings = [
             "--",
             "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
             "broker.session.timeout.ms=3000",
             "broker.heartbeat.interval.ms=500",
         ];
-        Self::start_in(guard::folder().join(format!("kafka-{name}")), &settings)
+        Self::start_in(guard::folder().join(format!("kafka-{name}")), &[&settings, further].concat())
+    }
+
+    /// A broker of an earlier release.
+    pub fn of_release(version: &str) -> Self {
+        let folder = guard::folder().join(format!("kafka-{version}"));
+        let mut command = Command::new(guard::script("kafka"));
+        let output = command
+            .env("PEER_KAFKA_VERSION", version)
+            .arg("start")
+            .arg(&folder)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let port = String::from_utf8(output.stdout)
+            .unwrap()
+            .trim()
+            .parse()
+            .expect("the script prints the port");
+        Self { folder, port }
     }
 
     /// A cluster for one test, which keeps three replicas of every partition.

@@ -10,6 +10,7 @@ pub mod broker;
 pub mod builder;
 pub mod cluster;
 pub mod compare;
+pub mod consumer;
 pub mod control_clock;
 pub mod copy;
 pub mod emulated_link;

@@ -22,9 +22,9 @@ use crate::connection::{KafkaConnector, producer_settings};
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
-use crate::meta_topic;
 use crate::state::fence::FenceRefusal;
-use crate::topics::{self, RequiredTopic};
+use crate::topics::{self, ClusterDefaults, RequiredTopic};
+use crate::{brokers, meta_topic};
 
 pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Diagnostic>> {
     Box::pin(async move {
@@ -54,12 +54,15 @@ impl ClusterCheck<'_> {
         let client = self.connector.connect().await?;
         let found = format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count());
         self.findings.push(Check::new(ErrorCode::KafkaUnreachable, "Kafka").ok(found));
+        brokers::require_version(&client).await?;
+        brokers::require_transactions(&client).await?;
         let encoder = self.check_format();
-        let mut needed = RequiredTopic::for_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
-        needed.push(RequiredTopic::meta(self.sink));
+        let defaults = ClusterDefaults::read(&client).await?;
+        let mut needed = RequiredTopic::for_format(self.sink, defaults, encoder.as_ref().map_or(&[], Encoder::topics));
+        needed.push(RequiredTopic::meta(self.sink, defaults));
         let found = topics::describe(&client, &needed).await?;
         self.check_topics(&client, &needed, &found).await?;
-        self.check_meta_topic(&client, &found).await?;
+        self.check_meta_topic(&client).await?;
         self.check_transaction(&client, found.contains_key(&self.sink.meta_topic))
             .await
     }
@@ -100,7 +103,8 @@ impl ClusterCheck<'_> {
         let encoder = Encoder::new(
             &self.sink.records,
             &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),
-        );
+        )
+        .and_then(|encoder| encoder.exact(&self.question.spec.accept));
         let encoder = self.note(encoder.map_err(|error| error.diagnostic(self.sink).into()))?;
         for (table, found, fix) in encoder.warnings() {
             self.warn(
@@ -130,7 +134,10 @@ impl ClusterCheck<'_> {
             let found = format!("{} exist, {} will be created", found.len(), missing.len());
             self.findings.push(Check::new(ErrorCode::KafkaTopic, "topics").ok(found));
         }
-        if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_accessible) {
+        if let Some((name, _)) = found
+            .iter()
+            .find(|(name, facts)| !facts.is_writable || !facts.is_readable && !self.sink.lists_missing_deletes(name))
+        {
             return Err(ClientError::Denied(
                 format!(
                     "the user lacks the Read or Write permission on topic \
@@ -144,43 +151,26 @@ impl ClusterCheck<'_> {
             .iter()
             .find(|(_, facts)| facts.replicas.min(facts.min_insync_replicas) < 2)
             .map(|(name, _)| name);
-        let of_new = missing
-            .first()
-            .filter(|topic| topic.replicas.is_none_or(|replicas| replicas < 3))
-            .map(|topic| &topic.name);
+        let of_new = missing.first().filter(|topic| topic.replicas < 3).map(|topic| &topic.name);
         if let Some(name) = of_existing.or(of_new) {
             self.warn(
                 ErrorCode::KafkaDeliveryRisk,
                 "replicas of the topics",
                 &format!("a commit to `{name}` may be stored on only one broker, and is lost if that broker fails"),
                 "3 replicas and min.insync.replicas=2",
-                "set replication = 3 under [sink.topics] so that new topics are created with the expected settings",
+                "run three brokers, and give existing topics three replicas",
             );
         }
         Ok(())
     }
 
-    async fn check_meta_topic(&mut self, client: &KafkaClient, found: &BTreeMap<String, TopicFacts>) -> Result<(), KafkaError> {
+    async fn check_meta_topic(&mut self, client: &KafkaClient) -> Result<(), KafkaError> {
         let content = meta_topic::read(client, self.sink).await?;
         if let Some(other) = content
             .fence()?
             .filter(|fence| !fence.is_purged() && !fence.has_progress_of(&self.question.spec.name))
         {
             return Err(FenceRefusal::OtherJob(other.job().name).into());
-        }
-        for (topic, first) in content.partitions() {
-            if let Some(now) = found.get(&topic).filter(|now| now.partitions != first) {
-                self.warn(
-                    ErrorCode::KafkaDeliveryRisk,
-                    &format!("topic {topic}"),
-                    &format!(
-                        "{} partitions: old and new records with the same key may be in different partitions",
-                        now.partitions
-                    ),
-                    &format!("the same number of partitions as when the job started ({first})"),
-                    "let consumers read the old records first, or copy into new topics",
-                );
-            }
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 //!
 //! The next owner aborts any uncommitted records, and resumes from the progress in the meta topic.
 
+use peer_flow::disk::StoreError;
 use peer_flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode, Remedy};
@@ -116,6 +117,16 @@ fn setting_fix(setting: RejectedSetting) -> Action {
             "lower `transaction_timeout` under [sink] to the brokers' `transaction.max.timeout.ms`"
         }
     })
+}
+
+impl From<StoreError> for KafkaError {
+    fn from(error: StoreError) -> Self {
+        Self::Refused(Diagnostic {
+            fix: Action::manual("raise `limits.spill` in cluster.toml and restart the peer, or free space in its `data_dir`")
+                .note("A topic needs up to 110 bytes for each key."),
+            ..error.diagnostic()
+        })
+    }
 }
 
 impl From<CorruptMeta> for KafkaError {

@@ -19,11 +19,11 @@ use crate::error::KafkaError;
 use crate::record_writer::RecordWriter;
 use crate::state::hanging::HangingTransaction;
 use crate::state::meta::{MetaContent, MetaRecord, TAKEOVER};
-use crate::topics::{self, RequiredTopic};
+use crate::topics::{self, ClusterDefaults, RequiredTopic};
 
 /// Returns what is committed in the meta topic, without disturbing its owner. A topic that does not exist is empty.
 pub(crate) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
-    let topic = [RequiredTopic::meta(sink)];
+    let topic = [RequiredTopic::meta(sink, ClusterDefaults::assumed(client))];
     let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
         return Ok(MetaContent::default());
     };

@@ -11,13 +11,15 @@ use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::{BinlogPosition, CopyRow, Fingerprint, Progress, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
 
+use crate::brokers;
 use crate::client::cluster::KafkaClient;
 use crate::error::KafkaError;
 use crate::meta_topic::{self, MetaWriter, now_ms};
 use crate::record_writer::RecordWriter;
 use crate::state::fence::FenceRecord;
+use crate::state::ledger::Ledger;
 use crate::state::meta::{MetaRecord, SplitTransactions, copy_record, fence_record, gtids_of, progress_record};
-use crate::topics::{self, RequiredTopic};
+use crate::topics::{self, ClusterDefaults};
 
 #[derive(Debug)]
 pub(crate) struct FencedWriter {
@@ -25,6 +27,7 @@ pub(crate) struct FencedWriter {
     fence: FenceRecord,
     progress: Progress,
     split: SplitTransactions,
+    ledger: Ledger,
 }
 
 impl FencedWriter {
@@ -34,7 +37,10 @@ impl FencedWriter {
         // allowed to acquire the job.
         let seen = meta_topic::read(client, sink).await?;
         FenceRecord::acquired(seen.fence()?.as_ref(), &request, now_ms())?;
-        topics::ensure(client, &[RequiredTopic::meta(sink)], &BTreeMap::new()).await?;
+        if seen.fence()?.is_none() {
+            brokers::require_transactions(client).await?;
+        }
+        topics::ensure_meta(client, sink, ClusterDefaults::assumed(client)).await?;
         Self::from_writer(MetaWriter::take_over(client, sink, &seen).await?, request).await
     }
 
@@ -52,8 +58,13 @@ impl FencedWriter {
             records.extend(writer.content().tombstones());
         }
         writer.commit(records).await?;
-        let (progress, split) = writer.content().progress()?;
+        let (mut progress, split) = writer.content().progress()?;
+        // What the previous owner had read of the topics is gone.
+        for row in progress.copy.iter_mut().filter(|row| row.is_reconciling()) {
+            row.reconciliation.is_deferred = true;
+        }
         Ok(Self {
+            ledger: writer.content().ledger()?,
             writer,
             fence,
             progress,
@@ -77,7 +88,11 @@ impl FencedWriter {
         self.split.get(&gtid.to_string()).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns how many partitions each topic had when the job first wrote to it.
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// Returns the number of partitions of each topic to which the job writes.
     pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.writer.content().partitions()
     }
@@ -110,18 +125,25 @@ impl FencedWriter {
         self.commit(Vec::new()).await
     }
 
-    /// Commits the progress of a table's copy.
-    pub(crate) async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
-        if let Some(known) = self.progress.copy.iter_mut().find(|known| known.table == row.table) {
-            known.clone_from(row);
+    /// Commits the progress of these tables' copies.
+    pub(crate) async fn commit_copies(&mut self, rows: &[CopyRow]) -> Result<(), KafkaError> {
+        for row in rows {
+            if let Some(known) = self.progress.copy.iter_mut().find(|known| known.table == row.table) {
+                known.clone_from(row);
+            }
         }
-        self.commit(vec![copy_record(row)]).await
+        self.commit(rows.iter().map(copy_record).collect()).await
     }
 
-    /// Commits progress with changed tables or definitions, and the partition counts of their topics.
-    pub(crate) async fn commit_tables(&mut self, next: Progress, partitions: BTreeMap<String, u32>) -> Result<(), KafkaError> {
-        let records = self.writer.content().table_records(&next, partitions);
-        self.progress = next;
+    /// Commits progress with changed tables, definitions or copies, and what the job knows about their topics.
+    pub(crate) async fn commit_tables(
+        &mut self,
+        next: Progress,
+        partitions: &BTreeMap<String, u32>,
+        ledger: Ledger,
+    ) -> Result<(), KafkaError> {
+        let records = self.writer.content().table_records(&next, partitions, &ledger);
+        (self.progress, self.ledger) = (next, ledger);
         self.commit(records).await
     }
 

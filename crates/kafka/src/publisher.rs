@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use peer_replication::diagnostic::Diagnostic;
+use peer_replication::job::Risk;
 use peer_replication::job::kafka::KafkaSink;
 use peer_schema::table::TableSchema;
 
-use crate::client::cluster::KafkaClient;
+use crate::client::cluster::{KafkaClient, TopicId};
 use crate::connection::producer_settings;
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::record::Record;
 use crate::record_writer::RecordWriter;
-use crate::topics::{self, RequiredTopic};
+use crate::topics::{self, ClusterDefaults, RequiredTopic, WrittenTopics};
 
 /// Bytes of a topic's size limit that are reserved for the batch header and compression framing. A further 1/512 of the limit is
 /// reserved as well.
@@ -28,18 +29,21 @@ pub(crate) struct Publisher<'a> {
     encoder: Encoder,
     /// Name and partition count of each of the encoder's topics.
     topics: Vec<(Arc<str>, u32)>,
+    /// The id and the partition count of each topic; empty for standard output.
+    identities: BTreeMap<String, (TopicId, u32)>,
     /// Records that were encoded and are not sent yet.
     records: Vec<Record>,
 }
 
 impl<'a> Publisher<'a> {
     /// Creates a publisher for these source tables, and creates any of their topics that are missing. `SchemaId(n)` refers to the
-    /// n-th table. `written` holds the partition counts of the topics that the job has already written to.
+    /// n-th table.
     pub(crate) async fn open(
         client: Option<&KafkaClient>,
         sink: &'a KafkaSink,
         tables: &[TableSchema],
-        written: &BTreeMap<String, u32>,
+        written: &WrittenTopics,
+        accepted: &[Risk],
     ) -> Result<Self, KafkaError> {
         if let Some(shard) = tables
             .iter()
@@ -52,17 +56,23 @@ impl<'a> Publisher<'a> {
             .into());
         }
         let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
-        let mut encoder = Encoder::new(&sink.records, &tables).map_err(|error| error.diagnostic(sink))?;
+        let mut encoder = Encoder::new(&sink.records, &tables)
+            .and_then(|encoder| encoder.exact(accepted))
+            .map_err(|error| error.diagnostic(sink))?;
         let Some(client) = client else {
             let topics = vec![(Arc::default(), 1); encoder.topics().len()];
             return Ok(Self {
                 sink,
                 encoder,
                 topics,
+                identities: BTreeMap::new(),
                 records: Vec::new(),
             });
         };
-        let facts = topics::ensure(client, &RequiredTopic::for_format(sink, encoder.topics()), written).await?;
+        let required = RequiredTopic::for_format(sink, ClusterDefaults::read(client).await?, encoder.topics());
+        let facts = topics::ensure(client, &required, written).await?;
+        let names = required.iter().map(|topic| topic.name().to_owned());
+        let identities = names.zip(facts.iter().map(|facts| (facts.id, facts.partitions))).collect();
         let mut topics = Vec::new();
         for (at, facts) in facts.iter().enumerate() {
             let limit = facts.record_bytes_max.min(producer_settings(sink).largest_record_bytes());
@@ -73,15 +83,26 @@ impl<'a> Publisher<'a> {
             sink,
             encoder,
             topics,
+            identities,
             records: Vec::new(),
         })
     }
 
-    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
-        self.topics
-            .iter()
-            .map(|(name, partitions)| (name.to_string(), *partitions))
-            .collect()
+    pub(crate) fn identities(&self) -> &BTreeMap<String, (TopicId, u32)> {
+        &self.identities
+    }
+
+    /// Fails if one of the topics has been deleted or replaced, or has more partitions than `written` allows.
+    pub(crate) async fn check_topics(&self, client: &KafkaClient, written: &WrittenTopics) -> Result<(), KafkaError> {
+        let found = client
+            .identify_topics(&self.identities.keys().cloned().collect::<Vec<_>>())
+            .await?;
+        for topic in RequiredTopic::for_format(self.sink, ClusterDefaults::read(client).await?, self.encoder.topics()) {
+            if let Some(written) = written.get(topic.name()) {
+                topic.compare(found.get(topic.name()).copied(), *written)?;
+            }
+        }
+        Ok(())
     }
 
     /// Calls `encode` to queue records for the next `send`.
@@ -90,6 +111,11 @@ impl<'a> Publisher<'a> {
         encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
     ) -> Result<(), Diagnostic> {
         encode(&mut self.encoder, &mut self.records).map_err(|error| error.diagnostic(self.sink))
+    }
+
+    /// Gives access to the queued records, so that some can be dropped.
+    pub(crate) fn queued(&mut self) -> &mut Vec<Record> {
+        &mut self.records
     }
 
     pub(crate) fn discard(&mut self) {

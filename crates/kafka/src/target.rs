@@ -24,6 +24,7 @@ use crate::error::KafkaError;
 use crate::meta_topic::MetaWriter;
 use crate::owner::FencedWriter;
 use crate::ownership::KafkaOwnership;
+use crate::round::Round;
 
 /// Delay after the producer is fenced, before the fence is read again. A new owner needs up to 1.4 s (measured) to abort the open
 /// transaction before it can write its epoch. Without this delay, the two owners would keep fencing each other.
@@ -36,6 +37,19 @@ pub struct KafkaTarget {
     /// `None` if the records go to standard output.
     client: Option<KafkaClient>,
     owner: FencedWriter,
+    round: Option<Round>,
+}
+
+impl KafkaTarget {
+    fn new(mut sink: KafkaSink, client: Option<KafkaClient>, owner: FencedWriter) -> Self {
+        sink.records = owner.ledger().resolve(&sink.records, owner.progress().is_fresh());
+        Self {
+            sink,
+            client,
+            owner,
+            round: None,
+        }
+    }
 }
 
 #[async_trait]
@@ -80,19 +94,11 @@ impl Sink for KafkaTarget {
         let sink = connector.sink().clone();
         if sink.is_stdout {
             let owner = FencedWriter::from_writer(MetaWriter::for_stdout(), request).await?;
-            return Ok(Self {
-                sink,
-                client: None,
-                owner,
-            });
+            return Ok(Self::new(sink, None, owner));
         }
         let client = connector.connect().await?;
         let owner = pause_if_fenced(FencedWriter::acquire(&client, &sink, request).await).await?;
-        Ok(Self {
-            sink,
-            client: Some(client),
-            owner,
-        })
+        Ok(Self::new(sink, Some(client), owner))
     }
 
     fn epoch(&self) -> Epoch {
@@ -122,7 +128,15 @@ impl Sink for KafkaTarget {
         report: &SinkReporter,
         stop: &CancellationToken,
     ) -> Result<StreamEnd, FlowError> {
-        let applier = KafkaApplier::open(self.client.as_ref(), &self.sink, &mut self.owner, job, report).await?;
+        let applier = KafkaApplier::open(
+            self.client.as_ref(),
+            &self.sink,
+            &mut self.owner,
+            &mut self.round,
+            job,
+            report,
+        )
+        .await?;
         pause_if_fenced(Box::pin(applier.run(items, stop)).await)
             .await?
             .ok_or(FlowError::Completed)

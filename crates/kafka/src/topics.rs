@@ -6,39 +6,102 @@
 use std::collections::BTreeMap;
 
 use peer_replication::diagnostic::{Action, ErrorCode, Remedy};
+use peer_replication::job::Risk;
 use peer_replication::job::kafka::{KafkaSink, MESSAGE_BYTES_DEFAULT, commands};
-use tracing::warn;
 
-use crate::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts};
+use crate::client::brokers::BrokerSettings;
+use crate::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts, TopicId};
 use crate::client::error::ClientError;
 use crate::error::KafkaError;
 use crate::format::record::TopicUse;
 
-/// Settings of the meta topic. Segments are small, because every takeover reads the whole topic and only closed segments are
-/// compacted.
-const META_CONFIG: [(&str, &str); 5] = [
-    ("cleanup.policy", "compact"),
-    ("segment.bytes", "2097152"),
+/// Settings of the meta topic. The segment size is the smallest that Confluent Cloud accepts.
+const META_CONFIG: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("segment.bytes", "52428800")];
+/// Further settings of the meta topic, unless the cluster refuses them. They keep it short, because every takeover reads all of
+/// it and only closed segments are compacted.
+const META_TUNING: [(&str, &str); 3] = [
     ("segment.ms", "600000"),
     ("min.cleanable.dirty.ratio", "0.1"),
     // This retention also applies to the markers of committed transactions.
     ("delete.retention.ms", "600000"),
 ];
+/// The settings with which a job chooses how long records are kept.
+const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+const REPLICAS_DEFAULT: usize = 3;
+/// Kafka's default, seven days.
+const RETENTION_MS_DEFAULT: i64 = 7 * 24 * 3_600_000;
+
+/// What the settings of a new topic take from the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClusterDefaults {
+    replicas: u16,
+    /// How long a topic keeps its records; `None` for ever.
+    retention_ms: Option<i64>,
+}
+
+impl ClusterDefaults {
+    pub(crate) async fn read(client: &KafkaClient) -> Result<Self, KafkaError> {
+        Ok(Self::new(client.broker_count(), client.broker_settings().await?))
+    }
+
+    /// Returns defaults without asking a broker, for a topic that exists.
+    pub(crate) fn assumed(client: &KafkaClient) -> Self {
+        Self::new(client.broker_count(), &BrokerSettings::default())
+    }
+
+    fn new(brokers: usize, settings: &BrokerSettings) -> Self {
+        let units = [
+            ("log.retention.ms", 1),
+            ("log.retention.minutes", 60_000),
+            ("log.retention.hours", 3_600_000),
+        ];
+        let stated = units
+            .iter()
+            .find_map(|(name, ms)| Some(settings.number(name)?.saturating_mul(*ms)));
+        Self {
+            replicas: brokers.clamp(1, REPLICAS_DEFAULT) as u16,
+            retention_ms: Some(stated.unwrap_or(RETENTION_MS_DEFAULT)).filter(|ms| *ms >= 0),
+        }
+    }
+}
+
+/// What a job knows about a topic to which it has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WrittenTopic {
+    /// `None` if the job accepts another topic with this name.
+    pub id: Option<TopicId>,
+    /// `None` if the job accepts any number.
+    pub partitions: Option<u32>,
+}
+
+pub(crate) type WrittenTopics = BTreeMap<String, WrittenTopic>;
 
 #[derive(Debug)]
 pub(crate) struct RequiredTopic<'a> {
     sink: &'a KafkaSink,
+    defaults: ClusterDefaults,
     /// How the format uses the topic; `None` for the meta topic.
     used: Option<&'a TopicUse>,
 }
 
 impl<'a> RequiredTopic<'a> {
-    pub(crate) fn meta(sink: &'a KafkaSink) -> Self {
-        Self { sink, used: None }
+    pub(crate) fn meta(sink: &'a KafkaSink, defaults: ClusterDefaults) -> Self {
+        Self {
+            sink,
+            defaults,
+            used: None,
+        }
     }
 
-    pub(crate) fn for_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
-        topics.iter().map(|used| Self { sink, used: Some(used) }).collect()
+    pub(crate) fn for_format(sink: &'a KafkaSink, defaults: ClusterDefaults, topics: &'a [TopicUse]) -> Vec<Self> {
+        topics
+            .iter()
+            .map(|used| Self {
+                sink,
+                defaults,
+                used: Some(used),
+            })
+            .collect()
     }
 
     pub(crate) fn name(&self) -> &'a str {
@@ -50,39 +113,67 @@ impl<'a> RequiredTopic<'a> {
     pub(crate) fn spec(&self) -> NewTopicSpec {
         let settings = &self.sink.topics;
         let has_rows = self.used.is_some_and(|used| !used.needs_one_partition);
+        let has_unique_keys = has_rows
+            && self
+                .used
+                .is_some_and(|used| !used.has_keyless_records && !used.has_shared_keys);
         let mut config = settings.config.clone();
         config.retain(|key, _| has_rows || key == "min.insync.replicas");
         if self.used.is_none() {
             config.extend(META_CONFIG.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
-        if settings.replication >= Some(3) {
+        // A topic that keeps all its records remembers its keys without compaction.
+        if let Some(retention_ms) = self.defaults.retention_ms
+            && has_unique_keys
+            && !RETENTION_KEYS.iter().any(|key| config.contains_key(*key))
+        {
+            config.insert("cleanup.policy".into(), "compact".into());
+            config
+                .entry("min.compaction.lag.ms".into())
+                .or_insert_with(|| retention_ms.to_string());
+        }
+        let replicas = settings.replication.unwrap_or(self.defaults.replicas);
+        if replicas >= 3 {
             config.entry("min.insync.replicas".into()).or_insert_with(|| "2".into());
         }
         NewTopicSpec {
             name: self.name().to_owned(),
             partitions: if has_rows { settings.partitions } else { Some(1) },
-            replicas: settings.replication,
+            replicas,
             config,
         }
     }
 
-    /// Fails if a topic that the job has written to was deleted. A recreated topic would lack the earlier records, but look
-    /// complete to consumers.
-    fn compare(&self, found: Option<&TopicFacts>, partitions: u32) -> Result<(), KafkaError> {
-        let Some(found) = found else {
-            let create = commands::create_topic(self.sink, self.name(), Some(partitions), &self.spec().config);
-            return Err(self.unsuitable(
-                "the topic was deleted, along with the records that the job had written",
-                Action::shell(create).then(Remedy::ResyncKeepingPosition),
-            ));
+    /// Fails unless `found` is the id and the partition count of the topic to which the job has written. A new topic with the same
+    /// name lacks the earlier records, but looks complete to consumers.
+    pub(crate) fn compare(&self, found: Option<(TopicId, u32)>, written: WrittenTopic) -> Result<(), KafkaError> {
+        let resync = Action::from(Remedy::ResyncKeepingPosition).note("First let consumers discard the topic's rows.");
+        let (problem, fix) = match found {
+            None => {
+                let NewTopicSpec {
+                    name,
+                    partitions,
+                    replicas,
+                    config,
+                } = self.spec();
+                let create = commands::create_topic(self.sink, &name, written.partitions.or(partitions), replicas, &config);
+                (
+                    "the topic was deleted, along with the records that the job had written",
+                    Action::shell(create).then(resync),
+                )
+            }
+            Some((id, _)) if written.id.is_some_and(|known| known != id) => (
+                "the topic was deleted and created again, so it lacks the records that the job had written",
+                resync,
+            ),
+            Some((_, partitions)) if written.partitions.is_some_and(|known| known != partitions) => (
+                "partitions were added to the topic, so the old and the new records of a key would be in different partitions",
+                Action::edit_job(format!("add \"{}\" to `accept`", Risk::MovedKeys))
+                    .note("First let consumers read to the end. New ones may get outdated rows."),
+            ),
+            Some(_) => return Ok(()),
         };
-        if found.partitions != partitions {
-            warn!(
-                topic = self.name(),
-                "partitions were added to a topic, so old and new records with the same key may be in different partitions"
-            );
-        }
-        Ok(())
+        Err(self.unsuitable(problem, fix))
     }
 
     /// Checks that the topic's settings are suitable. For an existing topic these are the settings in `found`; otherwise they are
@@ -91,8 +182,8 @@ impl<'a> RequiredTopic<'a> {
         let NewTopicSpec {
             name,
             partitions,
+            replicas,
             config,
-            ..
         } = self.spec();
         let would_be_compacted = config.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let is_compacted = found.map_or(would_be_compacted, |found| found.is_compacted);
@@ -124,7 +215,7 @@ impl<'a> RequiredTopic<'a> {
             ),
             _ if found.is_none() && !self.sink.topics.create => (
                 "the topic does not exist, and the job has create = false",
-                Action::shell(commands::create_topic(self.sink, &name, partitions, &config)),
+                Action::shell(commands::create_topic(self.sink, &name, partitions, replicas, &config)),
             ),
             _ => return Ok(()),
         };
@@ -156,16 +247,15 @@ pub(crate) fn missing(topics: &[RequiredTopic<'_>], found: &BTreeMap<String, Top
 }
 
 /// Creates the missing topics, and returns the descriptions of all topics in order. Creates nothing if any topic is unsuitable.
-/// `written` holds the partition counts of the topics that the job has already written to.
 pub(crate) async fn ensure(
     client: &KafkaClient,
     topics: &[RequiredTopic<'_>],
-    written: &BTreeMap<String, u32>,
+    written: &WrittenTopics,
 ) -> Result<Vec<TopicFacts>, KafkaError> {
     let mut found = describe(client, topics).await?;
     for topic in topics {
-        if let Some(partitions) = written.get(topic.name()) {
-            topic.compare(found.get(topic.name()), *partitions)?;
+        if let Some(written) = written.get(topic.name()) {
+            topic.compare(found.get(topic.name()).map(|facts| (facts.id, facts.partitions)), *written)?;
         }
         topic.validate(found.get(topic.name()))?;
     }
@@ -180,4 +270,71 @@ pub(crate) async fn ensure(
         .iter()
         .map(|topic| found.remove(topic.name()).ok_or_else(|| not_yet(topic.name())))
         .collect()
+}
+
+/// Creates the meta topic if it is missing.
+pub(crate) async fn ensure_meta(client: &KafkaClient, sink: &KafkaSink, defaults: ClusterDefaults) -> Result<(), KafkaError> {
+    let topic = [RequiredTopic::meta(sink, defaults)];
+    if sink.topics.create && describe(client, &topic).await?.is_empty() {
+        let mut tuned = topic[0].spec();
+        tuned
+            .config
+            .extend(META_TUNING.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        match client.create_topics(&[tuned], false).await {
+            // A managed service restricts these settings.
+            Ok(()) | Err(ClientError::Refused(_) | ClientError::InvalidSetting(..)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    ensure(client, &topic, &WrittenTopics::new()).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn new_topic(
+        topics: &serde_json::Value,
+        brokers: usize,
+        settings: &[(&str, &str)],
+        has_keyless_records: bool,
+    ) -> NewTopicSpec {
+        let sink = serde_json::from_value(json!({"meta_topic": "m", "topic_prefix": "p", "topics": topics})).unwrap();
+        let settings = BrokerSettings(settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect());
+        let used = [TopicUse {
+            name: "t".into(),
+            needs_one_partition: false,
+            has_keyless_records,
+            has_shared_keys: false,
+        }];
+        RequiredTopic::for_format(&sink, ClusterDefaults::new(brokers, &settings), &used)[0].spec()
+    }
+
+    #[test]
+    fn compaction_keeps_as_much_history_as_the_retention() {
+        let lag = |settings| {
+            new_topic(&json!({}), 1, settings, false)
+                .config
+                .remove("min.compaction.lag.ms")
+        };
+        assert_eq!(lag(&[]).as_deref(), Some("604800000"));
+        assert_eq!(lag(&[("log.retention.hours", "2")]).as_deref(), Some("7200000"));
+        assert_eq!(lag(&[("log.retention.hours", "2"), ("log.retention.ms", "-1")]), None);
+    }
+
+    #[test]
+    fn options_can_rule_compaction_out() {
+        assert!(new_topic(&json!({}), 1, &[], true).config.is_empty());
+        for key in RETENTION_KEYS {
+            assert_eq!(new_topic(&json!({"config": {key: "1"}}), 1, &[], false).config.len(), 1);
+        }
+    }
+
+    #[test]
+    fn topics_get_three_replicas_or_one_on_each_broker() {
+        let replicas = |brokers| new_topic(&json!({}), brokers, &[], false).replicas;
+        assert_eq!([1, 2, 3, 9].map(replicas), [1, 2, 3, 3]);
+    }
 }

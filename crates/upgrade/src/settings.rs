@@ -113,7 +113,7 @@ mod tests {
     }
 
     /// `require_support` sees only members. A peer of format 5 that joins later would still ignore a new key. That is harmless
-    /// for `accept`, which only permits what such a peer does anyway.
+    /// for these keys, which only permit what such a peer does anyway, or limit what it never does.
     #[test]
     fn no_key_exists_that_a_late_peer_must_not_ignore() {
         let keys = uncommon(known_settings())
@@ -121,7 +121,7 @@ mod tests {
             .filter(|setting| !setting.contains('='));
         assert_eq!(
             keys.collect_vec(),
-            ["accept"],
+            ["accept", "sink.auto_resync_rows", "sink.missing_deletes"],
             "first make a document with a new key unreadable for format 5"
         );
     }

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use peer_cluster::check::PrecedingJobs;
 use peer_flow::disk::SpillFolder;
 use peer_flow::error::FlowError;
-use peer_flow::sink::{TableStats, VerifyFeed};
+use peer_flow::sink::{OtherWriters, TableStats, VerifyFeed};
 use peer_replication::ids::{Epoch, Generation, NodeId, Seq, SourceEpoch};
 use peer_replication::job::skip::Skips;
 use peer_replication::job::{JobSpec, ResolveRequest, SinkStatus, backlog};
@@ -100,6 +100,7 @@ pub struct SinkArgs {
     pub memory_bytes: u64,
     /// Disk space for rows that wait too long to be kept in memory.
     pub spill: SpillFolder,
+    pub other_writers: OtherWriters,
     /// Reports changed rows to continuous verification.
     pub verify_feed: VerifyFeed,
     pub table_stats: TableStats,

@@ -108,6 +108,7 @@ pub(crate) async fn run<S: Sink>(
         resolve_request: args.resolve_request.clone(),
         cluster_id: args.request.cluster_id.clone(),
         spill: args.spill.clone(),
+        other_writers: args.other_writers.clone(),
     };
     match sink.apply(&job, arrived, &report, stop).await? {
         StreamEnd::Stopped => Ok(SubscriptionEnd::Stopped),

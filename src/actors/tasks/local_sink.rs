@@ -115,6 +115,7 @@ impl LocalSink {
             },
             spec: start.spec.clone(),
             spill: me.spill().clone(),
+            other_writers: crate::actors::targets::other_writers(jobs),
             lag_before: lag_before.map(Duration::from_millis),
             committed_before: start
                 .began

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use peer_mysql::credentials;
-use peer_mysql::sink::ownership::Ownership;
-use peer_mysql::verify::comparison;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::JobId;
 use peer_replication::job::{JobSpec, Task};
@@ -16,6 +14,7 @@ use tracing::warn;
 use crate::actors::handle::PeerHandle;
 use crate::actors::verify::findings;
 use crate::actors::verify::runs::{begin, streaming_args};
+use crate::actors::verify::target::ComparedTarget;
 
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -58,10 +57,7 @@ async fn compare_definitions(
     names: &[String],
 ) -> Result<VerifyReport, Redactable> {
     credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.message())?;
-    let target = Ownership::new(
-        peer.me().connector(),
-        spec.require_mysql("a comparison").map_err(|fault| fault.to_string())?,
-    );
+    let target = ComparedTarget::new(peer, spec);
     let (mut tables, copy) = target.tables(job).await.map_err(|error| error.message())?;
     // If a name is unknown, compare all tables: it is the entry for all further tables, or its table may have been renamed.
     if names
@@ -79,7 +75,7 @@ async fn compare_definitions(
         .map_err(|fault| fault.to_string())?;
     let (sender, report) = watch::channel(report);
     let args = streaming_args(peer, job, spec, &target, tables, copy, sender);
-    comparison::run(args).await.map_err(|error| error.message())?;
+    target.compare(args).await.map_err(|error| error.message())?;
     let report = report.borrow().clone();
     if let Some(table) = report.tables.iter().find(|table| !table.is_complete()) {
         return Err(table.failure.clone().unwrap_or_else(|| "another resync has begun".into()));

@@ -36,6 +36,7 @@ use tracing::{info, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
 use crate::actors::verify::runs::{begin, compare_all, spec_of, streaming_args};
+use crate::actors::verify::target::ComparedTarget;
 use crate::actors::verify::{after_resync, findings};
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.
@@ -164,8 +165,20 @@ impl ContinuousVerifier {
         findings::has_copied(&self.peer, &self.job, &self.spec.scope()).await == Some(true)
     }
 
+    fn compared_target(&self) -> ComparedTarget {
+        ComparedTarget::new(&self.peer, &self.spec)
+    }
+
     fn args(&self, tables: Vec<Arc<TableSchema>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
-        streaming_args(&self.peer, &self.job, &self.spec, &self.target, tables, copy, report)
+        streaming_args(
+            &self.peer,
+            &self.job,
+            &self.spec,
+            &self.compared_target(),
+            tables,
+            copy,
+            report,
+        )
     }
 
     /// Loads the tables that can currently be compared.
@@ -353,7 +366,8 @@ impl ContinuousVerifier {
             .map_err(|fault| Redactable::from(fault.to_string()))?;
         info!(job = %self.job, rows = estimate, rate, is_new, "full comparison started");
         let (sender, found) = watch::channel(report);
-        let mut comparing = std::pin::pin!(compare_all(self.args(tables, copy, sender), &self.target, &self.job));
+        let target = self.compared_target();
+        let mut comparing = std::pin::pin!(compare_all(self.args(tables, copy, sender), &target, &self.job));
         let mut polls = interval(POLL_INTERVAL);
         let mut keeps = interval(SAVE_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);

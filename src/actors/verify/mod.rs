@@ -5,4 +5,6 @@ pub(crate) mod continuous;
 pub(crate) mod findings;
 mod repair;
 pub(crate) mod runs;
+mod target;
+pub(crate) mod topics;
 pub(crate) mod verifications;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_flow::error::FlowError;
-use peer_mysql::sink::ownership::Ownership;
-use peer_mysql::verify::comparison::{self, VerifyArgs};
+use peer_mysql::verify::comparison::VerifyArgs;
 use peer_replication::ids::JobId;
 use peer_replication::verify::{TableResult, Verdict, VerifyReport};
 use peer_schema::sql::name::TableName;
@@ -15,6 +14,7 @@ use tokio::time::sleep;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::verify::findings;
+use crate::actors::verify::target::ComparedTarget;
 
 const TABLE_GONE: FlowError = FlowError::Ended("the target was being repaired, because a table has left the job");
 
@@ -22,7 +22,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Repairs the tables for which the report of `args` shows differences, and records the result there. A row counts as repaired only
 /// if the second comparison no longer finds it.
-pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut args: VerifyArgs) -> Result<(), FlowError> {
+pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &ComparedTarget, mut args: VerifyArgs) -> Result<(), FlowError> {
     let report = args.report.clone();
     let first = report.borrow().clone();
     let differs =
@@ -48,7 +48,7 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &Ownership, mut 
         ..first.clone()
     });
     let second = args.report.subscribe();
-    comparison::run(args).await?;
+    target.compare(args).await?;
     report.send_modify(|report| {
         report.resync_version = resync_version;
         for (at, after) in wrong.into_iter().zip(second.borrow().tables.iter().cloned()) {

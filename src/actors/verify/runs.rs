@@ -18,7 +18,6 @@ use peer_mysql::credentials;
 use peer_mysql::cutover::rejoin::omit_new_columns;
 use peer_mysql::error::Error;
 use peer_mysql::preflight::add_omitted_tables;
-use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::sink::refresh_contracts;
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
@@ -28,7 +27,7 @@ use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::{JobSpec, MysqlSink, SinkStatus, Task};
+use peer_replication::job::{JobSpec, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::verify::{
     ExtraRows, NAMED, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, Verdict, VerifyReport, VerifyRequest,
@@ -43,8 +42,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::verify::target::ComparedTarget;
 use crate::actors::verify::verifications::POLL_INTERVAL;
-use crate::actors::verify::{findings, repair};
+use crate::actors::verify::{findings, repair, topics};
 use crate::transport::message::{Request, Response};
 
 /// Timeout for the response from the sink's peer. Below the 10 s command timeout.
@@ -136,11 +136,23 @@ pub(crate) async fn digest_rows(
     table: &TableSchema,
     rows: &RowsRequest,
 ) -> Result<Response, Diagnostic> {
-    Ok(match read_source(peer, spec, server, table, rows).await {
+    Ok(match answer_query(peer, spec, server, table, rows).await {
         Ok(answer) => Response::RowsDigested(Json::new(answer)),
         Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.diagnostic()),
-        Err(error) => Response::Examined(Json::new(Some(FlowError::from(error).report(peer.now_rfc3339())))),
+        Err(error) => Response::Examined(Json::new(Some(error.report(peer.now_rfc3339())))),
     })
+}
+
+async fn answer_query(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    server: &(String, u16),
+    table: &TableSchema,
+    rows: &RowsRequest,
+) -> Result<RowsResponse, FlowError> {
+    let mut answer = read_source(peer, spec, server, table, rows).await?;
+    topics::digest_answer(spec, table, rows, &mut answer)?;
+    Ok(answer)
 }
 
 async fn read_source(
@@ -174,13 +186,15 @@ async fn read_source(
 }
 
 /// Returns the tables as a resynchronization would find them on a target that has lost the job's progress.
-async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<TableSchema>, Diagnostic> {
+async fn unrecorded_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<TableSchema>, Diagnostic> {
     let no_table = Arc::new(TableSchema::new(TableName::new("", ""), Vec::new(), 0));
     let answer = query_source(peer, spec)(no_table, RowsRequest::Definitions).await;
     let fault = |error: FlowError| error.diagnostic();
     let mut tables = answer.map_err(fault)?.definitions;
-    for table in &mut tables {
-        table.set_contract(sink.role(), sink.history_of_existing_rows());
+    if let Some(sink) = spec.sink.as_mysql() {
+        for table in &mut tables {
+            table.set_contract(sink.role(), sink.history_of_existing_rows());
+        }
     }
     Ok(tables)
 }
@@ -208,8 +222,8 @@ async fn latest_report(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> Result
     if let Some(report) = peer.verifications().latest(job) {
         return Ok(Some(report));
     }
-    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
-    Ok(read_report(&target, job).await?.map(interrupted))
+    let stored = ComparedTarget::new(peer, spec).read_report(job).await;
+    Ok(stored.map_err(|error| error.diagnostic())?.map(interrupted))
 }
 
 async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyRequest) -> Result<VerifyReport, Diagnostic> {
@@ -226,8 +240,11 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
     if order.stop {
         return Err(not_running(&job.name));
     }
-    let sink = spec.require_mysql("`peer verify`")?;
-    let target = Ownership::new(peer.me().connector(), sink);
+    if order.one_of > 1 {
+        // A topic must be read whole in any case.
+        spec.require_mysql("`--sample`")?;
+    }
+    let target = ComparedTarget::new(peer, spec);
     let (mut tables, mut copy) = target.tables(&job).await.map_err(|error| error.diagnostic())?;
     let overlaps_copy = order.copy_run.is_some() && !copy.iter().all(CopyRow::is_complete);
     for row in copy.iter_mut().filter(|_| overlaps_copy) {
@@ -247,7 +264,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
         ));
     }
     if tables.is_empty() && is_finished {
-        tables = unrecorded_tables(peer, spec, sink).await?;
+        tables = unrecorded_tables(peer, spec).await?;
         if peer.record(&job.name).is_some_and(|record| Cutover::awaits_rejoin(&record)) {
             let narrowing = omit_new_columns(peer.me().connector(), spec, &mut tables);
             narrowing.await.map_err(|error| error.diagnostic())?;
@@ -277,7 +294,7 @@ async fn start(peer: &PeerHandle, job: JobId, spec: &JobSpec, order: VerifyReque
         ));
     }
     credentials::permit(peer.me().connector(), spec, Task::Sink).map_err(|error| error.diagnostic())?;
-    let before = read_report(&target, &job).await?;
+    let before = target.read_report(&job).await.map_err(|error| error.diagnostic())?;
     let (tables, report) = begin(peer, &job, spec, tables, &copy, order, before).await?;
     let (sender, receiver) = watch::channel(report.clone());
     let stop = CancellationToken::new();
@@ -368,7 +385,7 @@ async fn query_peer(
 ) -> Result<RowsResponse, FlowError> {
     let me = peer.me();
     if me.is_self(source) {
-        return Ok(read_source(peer, spec, &server, table, rows).await?);
+        return answer_query(peer, spec, &server, table, rows).await;
     }
     let question = Request::DigestRows {
         job: spec.name.clone(),
@@ -428,7 +445,7 @@ async fn is_comparable(peer: &PeerHandle, job: &JobName, order: &VerifyRequest) 
 
 /// Compares the tables, and then lists the missing tables: those that the job selects on the source but has not created on the
 /// target.
-pub(super) async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
+pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: &JobId) -> Result<(), FlowError> {
     let query_source = args.query_source.clone();
     let applied = args.applied.clone();
     let report = args.report.clone();
@@ -440,7 +457,7 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobI
         let now = query_source(Arc::clone(first), RowsRequest::TableNames).await?;
         comparison::await_applied(&applied, &now.executed).await?;
     }
-    comparison::run(args).await?;
+    target.compare(args).await?;
     let Some(first) = compared.first().cloned().filter(|_| report.borrow().order.tables.is_empty()) else {
         return Ok(());
     };
@@ -514,12 +531,14 @@ pub(super) async fn begin(
         ));
     }
     let mut tables = tables;
-    Box::pin(refresh_contracts(peer.me().connector(), spec, job, &mut tables))
-        .await
-        .map_err(|error| error.diagnostic())?;
+    if spec.sink.as_mysql().is_some() {
+        Box::pin(refresh_contracts(peer.me().connector(), spec, job, &mut tables))
+            .await
+            .map_err(|error| error.diagnostic())?;
+    }
     let is_chosen = |table: &TableSchema| order.tables.is_empty() || order.tables.contains(&table.name);
     let tables: Vec<Arc<TableSchema>> = tables.into_iter().filter(is_chosen).map(Arc::new).collect();
-    let target = Ownership::new(peer.me().connector(), spec.require_mysql("`peer verify`")?);
+    let target = ComparedTarget::new(peer, spec);
     let scope = spec.scope();
     // A table whose resync has begun but not ended is left out of the comparison.
     let begun = target.scope(job).await.map_err(|error| error.diagnostic())?;
@@ -597,7 +616,7 @@ async fn run(
     peer: PeerHandle,
     job: &JobId,
     args: VerifyArgs,
-    target: Ownership,
+    target: ComparedTarget,
     report: watch::Sender<VerifyReport>,
     stop: CancellationToken,
     is_preview: bool,
@@ -629,7 +648,7 @@ async fn run(
         if !is_preview {
             findings::record_verdicts(&peer, job, &so_far);
         }
-        store_report(&target, job, &so_far).await;
+        target.store_report(job, &so_far).await;
     };
     let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name, &order).await;
     let last = VerifyReport {
@@ -656,32 +675,13 @@ async fn run(
     let differences = last.differences();
     // Save the report before publishing it. As soon as a caller sees that this comparison has ended, it may start another one,
     // which reads this report from the target.
-    let is_kept = store_report(&target, job, &last).await;
+    let is_kept = target.store_report(job, &last).await;
     report.send_replace(last);
     match ended {
         Ok(()) => info!(job = %job, rows, differences, "comparison finished"),
         Err(error) => warn!(job = %job, rows, differences, %error, "comparison ended early; `peer verify` resumes it"),
     }
     is_kept
-}
-
-/// Saves the report on the target, and returns whether that succeeded.
-async fn store_report(target: &Ownership, job: &JobId, report: &VerifyReport) -> bool {
-    let text = serde_json::to_string(report).expect("a report has only text keys");
-    let kept = target.save_report(job, ReportKind::Asked, &text).await;
-    if let Err(error) = &kept {
-        warn!(job = %job, %error, "cannot save the comparison report on the target");
-    }
-    kept.unwrap_or(false)
-}
-
-async fn read_report(target: &Ownership, job: &JobId) -> Result<Option<VerifyReport>, Diagnostic> {
-    let text = target
-        .report(job, ReportKind::Asked)
-        .await
-        .map_err(|error| error.diagnostic())?;
-    // A report that cannot be parsed, such as one from another program version, is treated as missing.
-    Ok(text.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
 /// Marks an unfinished report as interrupted, because the peer that ran the comparison has stopped.
@@ -698,7 +698,7 @@ pub(super) fn streaming_args(
     peer: &PeerHandle,
     job: &JobId,
     spec: &JobSpec,
-    target: &Ownership,
+    target: &ComparedTarget,
     tables: Vec<Arc<TableSchema>>,
     copy: Vec<CopyRow>,
     report: watch::Sender<VerifyReport>,
@@ -735,7 +735,7 @@ fn await_copy(peer: &PeerHandle, job: &JobId) -> AwaitCopy {
 
 /// Returns a function that checks whether a table has been copied again since the comparison began. `before` is the copy state at
 /// that time.
-pub(super) fn recopy_detector(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> IsRecopied {
+pub(super) fn recopy_detector(target: &ComparedTarget, job: &JobId, before: Vec<CopyRow>) -> IsRecopied {
     let target = target.clone();
     let job = job.clone();
     let before = Arc::new(before);

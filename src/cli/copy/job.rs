@@ -181,7 +181,7 @@ impl JobChoice {
             }));
         }
         let is_irrelevant = |code| match code {
-            ErrorCode::CascadesToKafka | ErrorCode::SourceEngine => !flags.follow,
+            ErrorCode::SourceEngine => !flags.follow,
             ErrorCode::TargetTriggers => self.ignores_triggers,
             ErrorCode::LockTablesPrivilege => spec.source.endpoint.ignores_binlog,
             // These findings matter only for a job in a cluster, or are handled by `peer copy` itself.

@@ -60,6 +60,10 @@ fn render_status(view: &StatusView, width: u16) -> String {
     if !view.accepted_risks.is_empty() {
         write_wrapped(line, "accepts", &view.accepted_risks.join(", "), width);
     }
+    if !view.details.missing_deletes.is_empty() {
+        let topics = view.details.missing_deletes.join(", ");
+        write_wrapped(line, "deletes", &format!("consumers may miss deletes in {topics}"), width);
+    }
     write_commits(line, view, width);
     if let Some(report) = &view.details.verification {
         write_wrapped(line, "compared", &format_verification(report), width);

@@ -9,6 +9,9 @@ use peer_cluster::job_table::operations::OperationError;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
+use peer_replication::job::document::to_document;
+use peer_replication::job::kafka::topic::is_topic_name;
+use peer_replication::job::{Setting, SinkSpec};
 use peer_replication::ownership::FenceRow;
 use peer_replication::scope::LOST_PROGRESS;
 use serde::{Deserialize, Serialize};
@@ -21,6 +24,7 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, table_error};
 use crate::commands::http_request::Route;
+use crate::commands::job::submit::{check_references, next_version};
 use crate::commands::job_change::{ChangeView, change_job, live_job, refuse_after_switch};
 use crate::commands::target::{TargetView, endpoint, parse_stored_spec, target_error};
 
@@ -54,6 +58,10 @@ pub struct Resume {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
+    /// Accept, for good, that the consumers of this Kafka topic may miss deletes
+    #[arg(long, value_name = "TOPIC")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept_missing_deletes: Option<String>,
     #[arg(skip)]
     #[serde(skip_serializing)]
     expect_holds: Option<String>,
@@ -76,6 +84,9 @@ impl PeerCommand for Resume {
         if self.expect_holds.as_ref().is_some_and(|seen| *seen != record.holds_digest()) {
             return Err(table_error(&self.job, OperationError::HoldsChanged.into()));
         }
+        if let Some(topic) = self.accept_missing_deletes {
+            accept_missing_deletes(peer, &record, topic).await?;
+        }
         let target = adopt_mirrored(peer, &record).await?;
         let change = require_holds(self.expect_holds, JobTableChange::Release);
         let resumed = change_job(peer, &self.job, change, "resume", Some(Desired::Run)).await?;
@@ -85,8 +96,44 @@ impl PeerCommand for Resume {
 
 impl Resume {
     pub(crate) fn new(job: JobName) -> Self {
-        Self { job, expect_holds: None }
+        Self {
+            job,
+            accept_missing_deletes: None,
+            expect_holds: None,
+        }
     }
+}
+
+/// Adds the topic to `missing_deletes` in a new version of the job.
+async fn accept_missing_deletes(peer: &PeerHandle, record: &JobRecord, topic: String) -> Result<(), CommandError> {
+    const OPTION: &str = "--accept-missing-deletes";
+    let mut spec = parse_stored_spec(record)?;
+    let SinkSpec::Kafka(sink) = &mut spec.sink.kind else {
+        return Err(CommandError::usage(
+            OPTION,
+            "a job with a MySQL target",
+            "a Kafka job",
+            "omit the option",
+        ));
+    };
+    if !is_topic_name(&topic) || !sink.records.topic_prefixes().iter().any(|prefix| topic.starts_with(prefix)) {
+        let fix = "copy the command from `peer status`";
+        return Err(CommandError::usage(
+            OPTION,
+            &format!("{topic:?}"),
+            "one of the job's topics",
+            fix,
+        ));
+    }
+    if sink.missing_deletes.contains(&topic) {
+        return Ok(());
+    }
+    sink.missing_deletes.push(topic);
+    let setting = Setting::new("sink.missing_deletes", sink.missing_deletes.clone().into());
+    check_references(peer, &to_document(&spec))?;
+    next_version(peer, &record.name, JobTableChange::Set(vec![setting]))
+        .await
+        .map(drop)
 }
 
 /// Takes over a mirrored job's position on the target, which fences out the job's owner in the other cluster. Returns `None` if

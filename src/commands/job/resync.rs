@@ -37,7 +37,8 @@ receiving changes; `peer status` shows the progress. Rows and columns that the
 job does not own are left as they are. Without --table, a job that cannot
 continue, for example because its binary log was purged, starts again from the
 source's current position. Rows that only the target has are then deleted, so
-run it with --dry-run first. For Kafka, all rows are published again.";
+run it with --dry-run first. For Kafka, the job publishes the rows that differ,
+and a delete for each key that the source lacks.";
 
 /// Make the target equal to the source, also after a failure
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]

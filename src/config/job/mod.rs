@@ -23,8 +23,9 @@ use std::collections::BTreeMap;
 use peer_cluster::placement::reach;
 use peer_replication::apply::RowCheck;
 use peer_replication::cutover::failback::can_keep_objects;
-use peer_replication::ddl::DdlPolicy;
+use peer_replication::ddl::{DdlAction, DdlPolicy};
 use peer_replication::diagnostic::Diagnostics;
+use peer_replication::job::SinkSpec;
 use peer_replication::job::database::address;
 use peer_replication::job::document::add_implied_values;
 use peer_replication::job::{JobSpec, Task, pair};
@@ -116,13 +117,12 @@ fn deserialize(file: &Entry, skipped_ddl: &[DdlKind]) -> Option<JobSpec> {
     add_implied_values(&mut document);
     ddl::remove_skipped_kinds(&mut document);
     let mut spec: JobSpec = serde_json::from_value(document).ok()?;
-    if let Some(sink) = spec.sink.as_mysql_mut() {
-        if sink.on_ddl == DdlPolicy::ByKind(BTreeMap::new()) {
-            sink.on_ddl = DdlPolicy::default();
-        }
-        for kind in skipped_ddl {
-            sink.on_ddl.skip(*kind);
-        }
+    let on_ddl = spec.sink.on_ddl_mut();
+    if *on_ddl == DdlPolicy::ByKind(BTreeMap::new()) {
+        *on_ddl = DdlPolicy::default();
+    }
+    for kind in skipped_ddl {
+        on_ddl.skip(*kind);
     }
     Some(spec)
 }
@@ -187,10 +187,17 @@ fn check_reach_rules(file: &Entry, spec: &JobSpec, faults: &mut FaultList) {
 /// Refuses settings outside of `[sink]` that the job's kind of target does not support.
 fn check_sink_support(file: &Entry, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultList) {
     let rules = &spec.selection.rules;
+    // A record must have the columns that its row has.
+    let is_skipped = |kind| matches!(&spec.sink.kind, SinkSpec::Kafka(sink) if sink.on_ddl.action(kind) == DdlAction::Skip);
+    let skips_alterations = is_skipped(DdlKind::AlterTable) || is_skipped(DdlKind::DropColumn);
     let settings = [
         ("verify", "[verify]", spec.verify.is_some()),
         ("apply", "check = \"image\"", spec.apply.check == RowCheck::Image),
-        ("filter", "a schema change in `skip`", skips_ddl),
+        (
+            if skips_ddl { "filter" } else { "sink" },
+            "skipping `ALTER TABLE`",
+            skips_alterations,
+        ),
         (
             "tables",
             "a soft delete (`on_delete`)",

@@ -126,9 +126,9 @@ impl Generator<'_, '_> {
         Some(())
     }
 
-    /// The name of a table, sometimes relying on the default schema. The Kafka consumer only parses qualified names.
+    /// The name of a table, sometimes relying on the default schema.
     fn spelled(&mut self, table: &Table) -> String {
-        if table.schema() == "{a}" && !self.options.kafka && self.chance(40) {
+        if table.schema() == "{a}" && self.chance(40) {
             format!("`{}`", table.bare_name())
         } else {
             table.name.clone()
@@ -221,7 +221,7 @@ impl Generator<'_, '_> {
     }
 
     pub(super) fn changed_type(&mut self, column: &Column) -> Option<String> {
-        let changes_values = !self.options.kafka && self.chance(30);
+        let changes_values = self.chance(30);
         Some(match column.data_type.split('(').next()? {
             _ if column.is_generated() => return None,
             "int" if changes_values => self.one_of(&["VARCHAR(20)", "DECIMAL(12,1)"]).to_owned(),

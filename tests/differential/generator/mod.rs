@@ -28,9 +28,8 @@ const FEATURES: &str = "renamed two-schemas copy start-race pause kill resync ke
     foreign-key cascade self-reference implicit-index unchecked generated timestamp check charset emoji latin1 json json-boolean primary-key \
     auto-increment unique system-time-zone gh-ost pt-osc dialect odd-names volatile conversion odd-key";
 
-/// These change keys, rows or values without row events, which no consumer can follow, or use syntax that ours does not parse.
-const NOT_FOR_KAFKA: &str =
-    "renamed keyless partition cascade unchecked primary-key auto-increment dialect odd-names volatile conversion odd-key";
+/// With these, a Kafka job may stop, or the consumer cannot find a table's rows by its name and `id`.
+const NOT_FOR_KAFKA: &str = "renamed keyless cascade unchecked primary-key auto-increment dialect odd-names odd-key";
 
 fn is_enabled(feature: &str, kafka: bool) -> bool {
     let without = std::env::var("DIFFERENTIAL_WITHOUT").unwrap_or_default();

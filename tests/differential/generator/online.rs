@@ -7,14 +7,11 @@ use crate::support::servers::Dialect;
 impl Generator<'_, '_> {
     /// Picks a clause that both tools accept: it keeps the primary key and the column names.
     fn online_clause(&mut self, table: &Table) -> String {
-        let kafka = self.options.kafka;
         loop {
             let is_unsuitable = |clause: &String| {
-                let changes_identity = ["RENAME", "CHANGE", "PRIMARY", "AUTO_INCREMENT"]
+                ["RENAME", "CHANGE", "PRIMARY", "AUTO_INCREMENT"]
                     .iter()
-                    .any(|word| clause.contains(word));
-                // A new unique key drops rows without row events.
-                changes_identity || (kafka && clause.contains("UNIQUE"))
+                    .any(|word| clause.contains(word))
             };
             if let Some(clause) = self.clause(table).filter(|clause| !is_unsuitable(clause)) {
                 return clause;

@@ -14,7 +14,9 @@ use crate::support::broker::{Broker, ConsumedRecord, script};
 use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
-const SINK: &str = "topic_prefix = 'dbz{}'\n[sink.debezium]\nschemas = true\nheaders = 'debezium'\nnull_as_default = true\n";
+/// Debezium publishes nothing for rows that a statement changes without logging them, so the job must not either.
+const SINK: &str = "topic_prefix = 'dbz{}'\nauto_resync_rows = 0\nmissing_deletes = ['*']\n\
+    [sink.debezium]\nschemas = true\nheaders = 'debezium'\nnull_as_default = true\n";
 
 /// The settings of the file `extras`, which continue `SINK`.
 const EXTRAS: &str = "transactions = true\nheartbeat = '1 s'\ntruncates = true\nquery = true\ncomments = true\ntombstones = false
@@ -52,8 +54,10 @@ impl GoldenJob {
             self.execute(&sql);
         }
         // Tables that are copied side by side end in any order, and the records tell which was the last.
-        self.cluster
-            .start_kafka_job(&format!("{SINK}{settings}[source.snapshot]\nparallel = 1"));
+        let sink = format!("{SINK}{settings}[source.snapshot]\nparallel = 1");
+        let file = self.cluster.accepting_job_file("'lossy-values', 'shared-keys'", &sink);
+        self.cluster.cli(&["submit", &file, "--allow-missing"]);
+        self.cluster.await_applied();
         self.execute("SET @o = 100, binlog_rows_query_log_events = ON");
         for sql in STREAMED.into_iter().flat_map(statements) {
             self.execute(&sql);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use peer_replication::job::kafka::topic::TopicTemplate;
-use peer_replication::job::kafka::{ContextHeaders, RecordSpec};
+use peer_replication::job::kafka::{ContextHeaders, RecordSpec, ValueModes};
 use peer_schema::sql::name::TableName;
 
 use super::comparison::{TextRecord, members};
@@ -72,6 +72,7 @@ impl GoldenFile {
         let mut spec = RecordSpec::new("dbz");
         spec.debezium = toml::from_str(&self.settings.replace(' ', "\n")).unwrap();
         spec.debezium.schemas = schemas;
+        spec.debezium.keep_modes(ValueModes::default());
         spec.debezium.headers = ContextHeaders::Debezium;
         spec.debezium.null_as_default = !self.name.ends_with("nulls-kept");
         spec.debezium.schema_changes = self.streams("4-ddl");

@@ -310,6 +310,7 @@ pub fn fail(
         ErrorCode::JobCompleted => (HoldKind::Done, reason.into()),
         ErrorCode::RowConflict => (HoldKind::Pause, CONFLICT_REASON.into()),
         ErrorCode::DdlPaused => (HoldKind::Pause, SCHEMA_CHANGE_REASON.into()),
+        ErrorCode::KafkaMissingDeletes => (HoldKind::Pause, "consumers may miss deletes".into()),
         _ => (HoldKind::Failed, reason.into()),
     };
     let hold = Hold {

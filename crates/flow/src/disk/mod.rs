@@ -5,8 +5,10 @@ pub mod files;
 mod relay_log;
 pub(crate) mod spill;
 mod spill_map;
+mod spill_table;
 
 pub use error::StoreError;
 pub use relay_log::{FRAME_BYTES, RelayFolder, RelayLog, RelaySegment, SegmentFile};
 pub use spill::SpillFolder;
 pub use spill_map::SpillMap;
+pub use spill_table::{SpillTable, VALUE_BYTES};

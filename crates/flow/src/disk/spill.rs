@@ -40,7 +40,7 @@ impl SpillFolder {
         })
     }
 
-    /// Sets the maximum file size of each `SpillMap`, in bytes.
+    /// Sets the maximum file size of each `SpillMap` and `SpillTable`, in bytes.
     #[must_use]
     pub fn limited_to(self, map_bytes_max: u64) -> Self {
         Self { map_bytes_max, ..self }

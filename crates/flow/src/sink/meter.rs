@@ -83,6 +83,7 @@ struct State {
     moved_at: Duration,
     causes: BTreeMap<StallSource, Diagnostic>,
     is_resync_pending: bool,
+    is_deleting_keys: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
     uncommitted: Option<(TransactionSet, Duration)>,
@@ -95,6 +96,7 @@ pub enum StallSource {
     Target,
     TargetAddress,
     SourceAddress,
+    StaleTable,
 }
 
 impl Default for SinkMeter {
@@ -302,6 +304,13 @@ impl SinkMeter {
         self.state.lock().is_resync_pending = is_pending;
     }
 
+    /// Records whether topics still have the keys of dropped or renamed tables, and which topics may lack deletes for good.
+    pub fn set_topics(&self, is_deleting_keys: bool, missing_deletes: Vec<String>) {
+        let state = &mut *self.state.lock();
+        state.is_deleting_keys = is_deleting_keys;
+        state.status.details.missing_deletes = missing_deletes;
+    }
+
     /// Records the scope that was used to create and copy the target's tables.
     pub fn scope(&self, scope: Option<&JobScope>) {
         self.state.lock().status.scope = scope.map(JobScope::digest).unwrap_or_default();
@@ -438,6 +447,7 @@ impl SinkMeter {
         status.is_stalled = status.reason.is_some() || state.is_stalled(now);
         status.caught_up = status.phase == SinkPhase::Streaming
             && !state.is_resync_pending
+            && !state.is_deleting_keys
             && state.causes.is_empty()
             && state.lag.is_caught_up(now);
         self.feed.set_caught_up(status.caught_up);
@@ -580,7 +590,7 @@ fn table(row: &CopyRow) -> TableProgress {
     let state = match (row.is_done, row.rows) {
         (true, _) if row.lacks_indexes => TableCopyState::Indexing,
         (true, _) => TableCopyState::Done,
-        (false, _) if row.is_compared() => TableCopyState::Resyncing,
+        (false, _) if row.old_rows.receives_all_changes() => TableCopyState::Resyncing,
         (false, 0) => TableCopyState::Waiting,
         (false, _) => TableCopyState::Copying,
     };
@@ -590,7 +600,7 @@ fn table(row: &CopyRow) -> TableProgress {
         state,
         rows: row.rows,
         rows_estimate: row.rows_estimate,
-        resync: row.is_compared().then_some(row.resync),
+        resync: row.old_rows.receives_all_changes().then_some(row.resync),
     }
 }
 

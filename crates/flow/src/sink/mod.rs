@@ -7,6 +7,7 @@
 mod job_registry;
 mod live_limits;
 mod meter;
+mod other_writers;
 mod series;
 mod table_stats;
 mod verify_feed;
@@ -14,6 +15,7 @@ mod verify_feed;
 use async_trait::async_trait;
 pub use live_limits::LiveLimits;
 pub use meter::{Committed, SinkMeter, StallSource};
+pub use other_writers::OtherWriters;
 use peer_replication::diagnostic::Diagnostic;
 pub use series::task_label;
 pub use table_stats::{ObservedTable, TableStats, TableStatsByJob};
@@ -153,6 +155,7 @@ pub struct ApplyJob {
     pub cluster_id: ClusterId,
     /// Disk space for rows that wait too long to be kept in memory.
     pub spill: SpillFolder,
+    pub other_writers: OtherWriters,
 }
 
 impl ApplyJob {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,8 +17,11 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
 use krafka::error::ErrorCode;
 use krafka::{CloseOptions, Kafka, KrafkaError};
+use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
+use crate::client::brokers::BrokerSettings;
 use crate::client::call::{CALL_TIMEOUT, CLOSE_TIMEOUT, RETRY_DELAY, call, with_topic};
 use crate::client::error::ClientError;
 use crate::client::producer::{KafkaProducer, ProducerSettings};
@@ -29,6 +33,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one request. By default a cluster replaces an unresponsive broker after 9 s, so the retry finds the new leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The partitions that one request creates. Kafka refuses more than 10,000 records, which include those of the topics and their
+/// settings, and the brokers must open all partitions within one timeout.
+const BATCH_PARTITIONS: u32 = 500;
+/// An estimate of the largest `num.partitions` that brokers have.
+const DEFAULT_PARTITIONS_MAX: u32 = 10;
 /// The bit for the Read operation in a topic's authorized operations (KIP-430).
 const READ_OPERATION: i32 = 1 << 3;
 /// The bit for the Write operation.
@@ -63,8 +72,20 @@ pub struct SaslLogin {
     pub password: String,
 }
 
+/// Distinguishes a topic from an earlier one with the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TopicId([u64; 2]);
+
+impl TopicId {
+    fn of(topic: &TopicDescription) -> Self {
+        let id = u128::from_be_bytes(topic.topic_id);
+        Self([(id >> 64) as u64, id as u64])
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TopicFacts {
+    pub id: TopicId,
     pub partitions: u32,
     /// The smallest number of replicas that a partition has.
     pub replicas: u32,
@@ -74,8 +95,9 @@ pub(crate) struct TopicFacts {
     /// Whether `cleanup.policy` includes `delete`.
     pub deletes_old_records: bool,
     pub min_insync_replicas: u32,
-    /// Whether the user may read and write the topic, as far as the broker reports.
-    pub is_accessible: bool,
+    /// Whether the user may read the topic, as far as the broker reports.
+    pub is_readable: bool,
+    pub is_writable: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,8 +105,7 @@ pub(crate) struct NewTopicSpec {
     pub name: String,
     /// `None` if the broker's default applies.
     pub partitions: Option<u32>,
-    /// `None` if the broker's default applies.
-    pub replicas: Option<u16>,
+    pub replicas: u16,
     /// Settings of the topic, by Kafka's names.
     pub config: BTreeMap<String, String>,
 }
@@ -101,14 +122,15 @@ pub enum ReadLimit {
     HighWatermark,
 }
 
-/// The connections to one cluster. Dropping the client closes them.
-#[derive(Debug)]
+/// The connections to one cluster. Clones share them, and dropping the last one closes them.
+#[derive(Clone, Debug)]
 pub struct KafkaClient {
     settings: ClientSettings,
-    kafka: Kafka,
-    admin: AdminClient,
+    pub(super) kafka: Kafka,
+    pub(super) admin: Arc<AdminClient>,
     cluster_id: String,
     broker_count: usize,
+    pub(super) broker_settings: Arc<OnceCell<BrokerSettings>>,
 }
 
 impl KafkaClient {
@@ -121,9 +143,10 @@ impl KafkaClient {
             Ok(Self {
                 settings,
                 kafka,
-                admin,
+                admin: Arc::new(admin),
                 cluster_id: cluster.cluster_id,
                 broker_count: cluster.brokers.len(),
+                broker_settings: Arc::default(),
             })
         })
         .await
@@ -154,9 +177,25 @@ impl KafkaClient {
         .await
     }
 
+    /// Returns the id and the partition count of each topic that exists. This is much cheaper than `describe_topics`.
+    pub(crate) async fn identify_topics(&self, names: &[String]) -> Result<BTreeMap<String, (TopicId, u32)>, ClientError> {
+        let topics = call("describe topics", CALL_TIMEOUT, self.existing_topics(names)).await?;
+        let identify = |(name, topic)| (name, (TopicId::of(&topic), topic.partitions.len() as u32));
+        Ok(topics.into_iter().map(identify).collect())
+    }
+
     /// Creates the topics that are missing, and waits until their leaders respond. With `validate_only`, only checks that they
     /// could be created.
     pub(crate) async fn create_topics(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
+        let partitions = specs.iter().map(|spec| spec.partitions.unwrap_or(DEFAULT_PARTITIONS_MAX));
+        let batch_topics = BATCH_PARTITIONS / partitions.max().unwrap_or(1).clamp(1, BATCH_PARTITIONS);
+        for batch in specs.chunks(batch_topics as usize) {
+            self.create_batch(batch, validate_only).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_batch(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
         call("create topics", CALL_TIMEOUT, async {
             let topics = specs.iter().map(NewTopicSpec::to_request).collect::<Result<Vec<_>, _>>()?;
             let options = CreateTopicsOptions::default().validate_only(validate_only);
@@ -252,12 +291,12 @@ impl KafkaClient {
     }
 
     /// Closes the connections. Producers have their own connections and are not affected.
-    pub(crate) async fn close(self) {
+    pub(crate) async fn close(&self) {
         // Closing an admin client cannot fail.
         let _ = self.admin.close().await;
     }
 
-    async fn existing_topics(&self, names: &[String]) -> krafka::Result<BTreeMap<String, TopicDescription>> {
+    pub(super) async fn existing_topics(&self, names: &[String]) -> krafka::Result<BTreeMap<String, TopicDescription>> {
         let answers = self.admin.describe_topics(names, Default::default()).await?;
         ignoring_code(ErrorCode::UnknownTopicOrPartition, answers)
     }
@@ -403,15 +442,19 @@ impl TopicFacts {
         let policy: String = setting(&topic.name, config, "cleanup.policy")?;
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
         Ok(Self {
+            id: TopicId::of(topic),
             partitions: topic.partitions.len() as u32,
             replicas: replicas.unwrap_or(0) as u32,
             record_bytes_max: setting(&topic.name, config, "max.message.bytes")?,
             is_compacted: policy.contains("compact"),
             deletes_old_records: policy.contains("delete"),
             min_insync_replicas: setting(&topic.name, config, "min.insync.replicas")?,
-            is_accessible: topic
+            is_readable: topic
                 .authorized_operations
-                .is_none_or(|allowed| allowed & WRITE_OPERATION != 0 && allowed & READ_OPERATION != 0),
+                .is_none_or(|allowed| allowed & READ_OPERATION != 0),
+            is_writable: topic
+                .authorized_operations
+                .is_none_or(|allowed| allowed & WRITE_OPERATION != 0),
         })
     }
 }
@@ -421,14 +464,14 @@ impl NewTopicSpec {
     /// the broker rejects.
     fn to_request(&self) -> krafka::Result<NewTopic> {
         let partitions = self.partitions.map_or(-1, |count| count.try_into().unwrap_or(i32::MAX));
-        let replicas = self.replicas.map_or(-1, |count| count.try_into().unwrap_or(i16::MAX));
+        let replicas = self.replicas.try_into().unwrap_or(i16::MAX);
         let mut topic = NewTopic::new(&self.name, partitions, replicas)?;
         topic.configs.extend(self.config.clone());
         Ok(topic)
     }
 }
 
-fn partitions_of(topics: &BTreeMap<String, TopicDescription>) -> Vec<TopicPartition> {
+pub(super) fn partitions_of(topics: &BTreeMap<String, TopicDescription>) -> Vec<TopicPartition> {
     topics
         .iter()
         .flat_map(|(name, topic)| {

@@ -3,11 +3,13 @@
 //!
 //! The client is independent of jobs and rows. Every call has a timeout.
 
+pub(crate) mod brokers;
 mod call;
 pub(crate) mod cluster;
 pub(crate) mod error;
 #[doc(hidden)]
 pub mod fuzz_entry;
+pub(crate) mod partition_reader;
 pub(crate) mod producer;
 
 pub use cluster::{ClientSettings, ClientTls, KafkaClient, ReadLimit, SaslLogin};

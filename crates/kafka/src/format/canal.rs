@@ -10,8 +10,9 @@ use peer_schema::row::ValueError;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::ColumnKind;
 
-use crate::format::column::Datum;
+use crate::format::column::{Datum, RecordColumn};
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
+use crate::format::form::ColumnForm;
 use crate::format::geometry::Geometry;
 use crate::format::jdbc_type::JdbcType;
 use crate::format::json_writer::{JsonWriter, ToJson, java_float};
@@ -118,6 +119,13 @@ impl Envelope for CanalEnvelope {
 
     fn has_keyless_records(&self, _: &RecordTable) -> bool {
         true
+    }
+
+    fn column_form(&self, column: &RecordColumn) -> ColumnForm {
+        match column.kind() {
+            ColumnKind::Enum { .. } | ColumnKind::Set { .. } => column.form().written_as(self.spec.enum_as.as_str()),
+            _ => column.form_with(self.spec.zero_dates),
+        }
     }
 }
 

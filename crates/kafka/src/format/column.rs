@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use peer_replication::job::kafka::ZeroDates;
 use peer_schema::filter::time_micros;
 use peer_schema::row::{DateTimeValue, Value, ValueError};
 use peer_schema::sql::name::TableName;
@@ -10,6 +11,7 @@ use peer_schema::table::{Column, ColumnKind};
 
 use crate::format::declaration::{ColumnDeclaration, DeclaredDefault};
 use crate::format::error::FormatError;
+use crate::format::form::ColumnForm;
 use crate::format::geometry::Geometry;
 use crate::format::json_writer::JsonWriter;
 use crate::format::temporal::{TemporalKind, TemporalValue};
@@ -109,6 +111,28 @@ impl RecordColumn {
             "column `{}` uses character set {charset}, in which peer converts {count} characters differently from MySQL",
             self.name()
         ))
+    }
+
+    pub(crate) fn form(&self) -> ColumnForm {
+        ColumnForm::new(self.name(), self.kind())
+    }
+
+    /// Returns the column's form in a format that has the option `zero_dates`.
+    pub(crate) fn form_with(&self, zero_dates: ZeroDates) -> ColumnForm {
+        ColumnForm {
+            options: TemporalKind::of(self.kind()).map_or("", |_| zero_dates.as_str()).to_owned(),
+            ..self.form()
+        }
+    }
+
+    /// Whether a value is text that `decode` cannot convert exactly.
+    pub(crate) fn is_invalid_text(&self, raw: &[u8]) -> bool {
+        let is_character = |unit: &[u8; 4]| char::from_u32(u32::from_be_bytes(*unit)).is_some();
+        is_text(self.kind())
+            && match self.charset {
+                Charset::Standard(encoding) => encoding.decode_without_bom_handling_and_without_replacement(raw).is_none(),
+                Charset::Utf32 => !raw.as_chunks().0.iter().all(is_character),
+            }
     }
 
     /// Decodes a value of a row image.

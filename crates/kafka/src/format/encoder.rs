@@ -3,15 +3,21 @@
 //! Fed by the Kafka sink, which sends the records in the order in which they are appended. The same changes always give the same
 //! sequence of records, so a sink can encode a half-written transaction again and drop the records that it has written before.
 
+use std::collections::BTreeMap;
+
+use peer_replication::job::Risk;
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
+use peer_schema::stable_hash::hash64;
 use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::format::canal::CanalEnvelope;
 use crate::format::debezium::envelope::DebeziumEnvelope;
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::format::error::FormatError;
+use crate::format::form::TableForm;
+use crate::format::loss::Loss;
 use crate::format::maxwell::MaxwellEnvelope;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::format::row_writer::RowRecordWriter;
@@ -27,6 +33,8 @@ pub struct Encoder {
     output: Output,
     /// `None` if no transaction is open.
     transaction: Option<TransactionEvents>,
+    /// The first reason why different rows can have the same record key.
+    shared_keys: Option<FormatError>,
 }
 
 impl Encoder {
@@ -47,13 +55,61 @@ impl Encoder {
         for table in tables.iter().filter(|table| format.has_keyless_records(table)) {
             topics.mark_keyless(table.topic());
         }
+        let shared_keys = find_shared_keys(&tables, &*format, &mut topics);
         let rows = RowRecordWriter::new(spec.oversized);
         Ok(Self {
             spec: spec.clone(),
             tables,
-            output: Output { format, topics, rows },
+            output: Output {
+                format,
+                topics,
+                rows,
+                refused: Vec::new(),
+            },
             transaction: None,
+            shared_keys,
         })
+    }
+
+    /// Makes the encoder fail rather than write a value or a key inexactly, except for the `accepted` risks.
+    ///
+    /// # Errors
+    /// Different rows can have the same record key.
+    pub fn exact(mut self, accepted: &[Risk]) -> Result<Self, FormatError> {
+        let risks = [Risk::LossyValues, Risk::SharedKeys];
+        self.output.refused = risks.into_iter().filter(|risk| !accepted.contains(risk)).collect();
+        match self.shared_keys.take() {
+            Some(error) if !accepted.contains(&Risk::SharedKeys) => Err(error),
+            _ => Ok(self),
+        }
+    }
+
+    /// Returns the form of the records of the table with this index.
+    pub(crate) fn form(&self, index: usize) -> TableForm {
+        let (table, format) = (&self.tables[index], &self.output.format);
+        let columns: Vec<_> = table.columns().iter().map(|column| format.column_form(column)).collect();
+        let field = |at: &usize| serde_json::from_slice(format.field_name(table, *at).as_bytes()).unwrap_or_default();
+        let key = || {
+            let fields = table
+                .key()
+                .iter()
+                .map(|at| format!("{} {}", columns[*at].name, columns[*at].shape));
+            let schema = format.key_schema(table);
+            format!(
+                "{:016x}",
+                hash64(&[fields.collect::<Vec<_>>().join(",").as_bytes(), schema.as_bytes()])
+            )
+        };
+        TableForm {
+            key: table.has_unique_key().then(key),
+            key_fields: table.key().iter().map(field).collect(),
+            partition_columns: table
+                .routing_columns()
+                .skip(table.key().len())
+                .map(|at| columns[at].name.clone())
+                .collect(),
+            columns,
+        }
     }
 
     /// Returns every topic that a record can go to.
@@ -246,6 +302,8 @@ struct Output {
     format: Box<dyn Envelope>,
     topics: TopicList,
     rows: RowRecordWriter,
+    /// The risks for which a row is refused.
+    refused: Vec<Risk>,
 }
 
 impl Output {
@@ -267,7 +325,33 @@ impl Output {
         ])
     }
 
+    /// Fails if the record would not hold one of the row's values. A delete needs only its key.
+    fn check_values(&self, event: &DataEvent<'_>) -> Result<(), FormatError> {
+        let is_delete = matches!(event.operation, DataOperation::Delete { .. });
+        for (at, (column, raw)) in event.table.columns().iter().zip(event.row).enumerate() {
+            let is_in_key = event.table.key().contains(&at);
+            let Some(raw) = raw.filter(|_| is_in_key || !is_delete) else {
+                continue;
+            };
+            let loss = if column.is_invalid_text(raw) {
+                Some(Loss::InvalidText)
+            } else {
+                self.format.loss(column, raw, is_in_key)
+            };
+            if let Some(loss) = loss.filter(|loss| self.refused.contains(&loss.risk(is_in_key))) {
+                return Err(FormatError::InexactValue {
+                    table: event.table.name().clone(),
+                    column: column.name().to_owned(),
+                    loss,
+                    is_in_key,
+                });
+            }
+        }
+        Ok(())
+    }
+
     fn row(&mut self, event: &DataEvent<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
+        self.check_values(event)?;
         let bytes_max = self.topics.bytes_max(event.table.topic());
         let record = self.rows.record(&*self.format, event, bytes_max);
         let record = record.map_err(|error| event.table.corrupt_row(error))?;
@@ -281,6 +365,32 @@ impl Output {
         self.format.push_control(&event, source, out);
         self.topics.check_sizes(&out[first..])
     }
+}
+
+/// Marks the topics in which different rows can have the same record key, and returns the first reason.
+fn find_shared_keys(tables: &[RecordTable], format: &dyn Envelope, topics: &mut TopicList) -> Option<FormatError> {
+    let mut first_in_topic = BTreeMap::new();
+    let mut found = None;
+    for table in tables.iter().filter(|table| !table.key().is_empty()) {
+        let first: &RecordTable = first_in_topic.entry(table.topic()).or_insert(table);
+        let are_told_apart =
+            first.name() == table.name() || format.has_table_in_key() || first.has_origin() && table.has_origin();
+        let error = if !table.has_unique_key() {
+            FormatError::AmbiguousKey {
+                table: table.name().clone(),
+            }
+        } else if !are_told_apart {
+            FormatError::KeyWithoutTable {
+                table: table.name().clone(),
+                other: first.name().clone(),
+            }
+        } else {
+            continue;
+        };
+        topics.mark_shared_keys(table.topic());
+        found.get_or_insert(error);
+    }
+    found
 }
 
 fn table_of(tables: &[RecordTable], id: SchemaId) -> Result<&RecordTable, FormatError> {

@@ -1,7 +1,7 @@
 //! Tests for what the golden files do not cover: Canal, Maxwell, partitions, size limits and errors.
 
 use peer_replication::job::kafka::topic::TopicTemplate;
-use peer_replication::job::kafka::{NameAdjustment, Oversized, Partitioning, TimeMode};
+use peer_replication::job::kafka::{DecimalMode, NameAdjustment, Oversized, Partitioning, TimeMode};
 use peer_replication::stream::DdlKind;
 use peer_schema::fixtures::{column_kind, table_of};
 use peer_schema::row::RowLayout;
@@ -304,7 +304,7 @@ fn accidental_topic_collision_is_rejected() {
 fn unsupported_columns_are_rejected_up_front() {
     let mut spec = RecordSpec::new("p");
     let mut odd = table();
-    (spec.debezium.time, spec.debezium.names) = (TimeMode::Connect, NameAdjustment::Avro);
+    (spec.debezium.time, spec.debezium.names) = (Some(TimeMode::Connect), NameAdjustment::Avro);
     assert!(refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0)]).contains("outside the range of 0 to 24 hours"));
     (odd.columns[0].name, odd.columns[1].name) = ("a-b".into(), "a b".into());
     assert!(refusal(&spec, &[odd.clone()]).contains("Avro name `a_b`"));
@@ -319,20 +319,71 @@ fn warns_about_surprising_output() {
     let mut spec = RecordSpec::new("p");
     let mut table = table();
     assert_eq!(encoder(&spec).warnings(), []);
-    table.columns[0].kind = ColumnKind::BIGINT_UNSIGNED;
     table.columns[1].charset = Some("big5".into());
     spec.topic = TopicTemplate::parse("all").unwrap();
     spec.partition_columns
         .extend(["s.t", "s.typo"].map(|name| (name.into(), vec!["c1".into()])));
     let warnings = format!("{:?}", Encoder::new(&spec, &[table, named("u")]).unwrap().warnings());
     for expected in [
-        "negative numbers",
         "uses character set big5",
         "`c1` is not part of the key",
         "does not replicate it",
-        "shares a topic",
     ] {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
+    }
+}
+
+#[test]
+fn different_rows_never_share_a_record_key() {
+    let refusal =
+        |spec: &RecordSpec, accepted: &[Risk]| Encoder::new(spec, &[table(), named("u")]).unwrap().exact(accepted).err();
+    let mut spec = RecordSpec::new("p");
+    spec.topic = TopicTemplate::parse("all").unwrap();
+    assert!(matches!(refusal(&spec, &[]), Some(FormatError::KeyWithoutTable { .. })));
+    spec.debezium.schemas = true;
+    assert_eq!(refusal(&spec, &[]), None);
+    spec.key_columns.insert("s.t".into(), vec!["c1".into()]);
+    assert!(matches!(
+        refusal(&spec, &[Risk::LossyValues]),
+        Some(FormatError::AmbiguousKey { .. })
+    ));
+    assert_eq!(refusal(&spec, &[Risk::SharedKeys]), None);
+    spec.key_columns.insert("s.t".into(), vec!["c1".into(), "c0".into()]);
+    assert_eq!(refusal(&spec, &[]), None);
+}
+
+#[test]
+fn value_that_the_encoding_cannot_hold_is_refused() {
+    let zero_date: &[u8] = &[0; 3];
+    // 99999999999999999.9, which a double prints as 1e17.
+    let decimal: &[u8] = &[0x85, 0xf5, 0xe0, 0xff, 0x3b, 0x9a, 0xc9, 0xff, 0x09];
+    let cases = [
+        (ColumnKind::BIGINT_UNSIGNED, &[0xff; 8][..], Loss::LargeUnsigned),
+        (ColumnKind::Date, zero_date, Loss::InvalidDate),
+        (ColumnKind::Decimal { precision: 18, scale: 1 }, decimal, Loss::DecimalDigits),
+        (ColumnKind::VarChar { bytes_max: 9 }, b"\xed\xa0\x80", Loss::InvalidText),
+    ];
+    for (kind, raw, expected) in cases {
+        let loss = |has_schemas: bool, key_columns: usize, accepted: &[Risk]| {
+            let table = table_of(vec![kind.clone()], key_columns);
+            let mut spec = RecordSpec::new("p");
+            spec.debezium.schemas = has_schemas;
+            spec.debezium.decimal = has_schemas.then_some(DecimalMode::Double);
+            let after = RowLayout::new(&table).build(&[Some(raw)]).unwrap();
+            let mut encoder = Encoder::new(&spec, &[table]).unwrap().exact(accepted).unwrap();
+            match transaction(&mut encoder, &[Change::Insert { table: ID, after }]) {
+                Err(FormatError::InexactValue { loss, .. }) => Some(loss),
+                other => other.map(|_| None).unwrap(),
+            }
+        };
+        assert_eq!(loss(false, 0, &[]), Some(expected).filter(|loss| *loss == Loss::InvalidText));
+        assert_eq!(loss(true, 0, &[]), Some(expected));
+        assert_eq!(loss(true, 0, &[Risk::LossyValues]), None);
+        // Two unsigned numbers never wrap to the same key.
+        assert_eq!(
+            loss(true, 1, &[Risk::LossyValues]),
+            Some(expected).filter(|loss| *loss != Loss::LargeUnsigned)
+        );
     }
 }
 
@@ -354,7 +405,7 @@ proptest! {
         let changes = [Change::Insert { table: ID, after: RowLayout::new(&table).build(&[Some(&raw)]).unwrap() }];
         for format in RecordFormat::VARIANTS {
             let mut spec = spec(*format);
-            (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, time);
+            (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, Some(time));
             let mut encoder = Encoder::new(&spec, std::slice::from_ref(&table)).unwrap();
             match transaction(&mut encoder, &changes) {
                 Ok(found) => prop_assert!(values_at(&found, "")[0].is_object()),

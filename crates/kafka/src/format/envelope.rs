@@ -4,7 +4,10 @@ use std::fmt::Debug;
 
 use peer_schema::row::ValueError;
 
+use crate::format::column::RecordColumn;
+use crate::format::form::ColumnForm;
 use crate::format::json_writer::JsonWriter;
+use crate::format::loss::Loss;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
 use crate::format::table::{RawValues, RecordTable};
 use crate::format::transaction::{EventOrder, TransactionEvents};
@@ -38,9 +41,21 @@ pub(crate) trait Envelope: Debug + Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether a key update is written as a delete and an insert even if the row stays in the same partition.
-    fn splits_key_changes(&self) -> bool {
-        false
+    /// Returns how the format distorts a value that is not NULL; `None` if it does not. Text is checked for all formats alike.
+    fn loss(&self, _column: &RecordColumn, _raw: &[u8], _is_in_key: bool) -> Option<Loss> {
+        None
+    }
+
+    fn column_form(&self, column: &RecordColumn) -> ColumnForm;
+
+    /// Whether the record keys of two tables differ even if their values do not.
+    fn has_table_in_key(&self) -> bool {
+        true
+    }
+
+    /// Returns what a table's record keys have in addition to their fields.
+    fn key_schema(&self, _table: &RecordTable) -> JsonWriter {
+        JsonWriter::default()
     }
 
     fn warnings(&self, _tables: &[RecordTable]) -> Vec<FormatWarning> {

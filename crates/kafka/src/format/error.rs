@@ -1,8 +1,11 @@
 //! Errors in encoding rows as records, with advice for the operator. No error contains row values.
 
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::Risk;
 use peer_replication::job::kafka::{KafkaSink, commands};
 use peer_schema::sql::name::TableName;
+
+use crate::format::loss::{Loss, change_mode};
 
 /// The largest topic limit that the producer's default buffer can make full use of, rounded down to a power of two.
 const DEFAULT_BUFFER_LIMIT: usize = 8 << 20;
@@ -45,6 +48,29 @@ pub enum FormatError {
         column: String,
         loss: &'static str,
     },
+    #[error("column `{column}` of table {table} has {loss}")]
+    InexactValue {
+        table: TableName,
+        column: String,
+        loss: Loss,
+        is_in_key: bool,
+    },
+    /// Consumers would read the new values with the old scale or unit.
+    #[error("a schema change gives column `{column}` of table {table} another scale or unit, which its records do not state")]
+    ChangedMeaning {
+        table: TableName,
+        column: String,
+        /// The setting with which the records describe themselves.
+        setting: &'static str,
+    },
+    #[error("`key_columns` of table {table} includes no unique key, so different rows can have the same record key")]
+    AmbiguousKey { table: TableName },
+    #[error(
+        "tables {other} and {table} share a topic, and their record keys do not name the table, so their rows can have the same key"
+    )]
+    KeyWithoutTable { table: TableName, other: TableName },
+    #[error("`partition_columns` of table {table} has changed, so the records of one key would be in two partitions")]
+    MovedKeys { table: TableName },
     #[error("a row image of table {table} lacks columns or contains a partial JSON update, but a record needs the whole row")]
     PartialImage { table: TableName },
     /// The records of one shard could be revoked only by a truncate record, which would affect all shards.
@@ -86,7 +112,15 @@ impl FormatError {
             Self::KeylessShard { .. } => Action::edit_job("give each shard its own topic"),
             Self::FieldCollision { .. } => Action::edit_job("rename one of the columns with `to.columns` in [[tables]]"),
             Self::Charset { .. } => Action::edit_job("omit the column from `columns` in [[tables]]"),
-            Self::LossyMode { .. } => Action::edit_job("set `time = \"microseconds\"` in [sink.debezium]"),
+            Self::LossyMode { .. } => Action::edit_job("set `time = \"string\"` in [sink.debezium]"),
+            Self::InexactValue { loss, is_in_key, .. } => loss.fix(loss.risk(*is_in_key)),
+            Self::ChangedMeaning { setting, .. } => change_mode(setting, Risk::LossyValues),
+            Self::AmbiguousKey { .. } => Risk::SharedKeys.or_accept(Action::edit_job(
+                "add the columns of the table's key to `key_columns` in [sink]",
+            )),
+            Self::KeyWithoutTable { .. } => Action::edit_job(format!("add \"{}\" to `accept`", Risk::SharedKeys))
+                .note("Consumers must then add `source.table` to the key. A new job can set schemas = true instead."),
+            Self::MovedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]")),
             Self::PartialImage { .. } => {
                 Action::manual("set binlog_row_image=FULL and binlog_row_value_options='' on the source")
                     .then(Remedy::Skip)

@@ -10,9 +10,10 @@ use peer_schema::row::ValueError;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, ColumnKind, TableSchema};
 
-use crate::format::column::{Datum, vector_elements};
+use crate::format::column::{Datum, RecordColumn, vector_elements};
 use crate::format::declaration::{ColumnDeclaration, declared_columns, default_charset};
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
+use crate::format::form::ColumnForm;
 use crate::format::json_writer::{JsonWriter, ToJson, compact};
 use crate::format::record::{Record, RecordSource, SchemaEvent};
 use crate::format::table::{RawValues, RecordTable, own_key_names};
@@ -153,6 +154,10 @@ impl Envelope for MaxwellEnvelope {
 
     fn has_keyless_records(&self, table: &RecordTable) -> bool {
         table.key().is_empty()
+    }
+
+    fn column_form(&self, column: &RecordColumn) -> ColumnForm {
+        column.form_with(self.spec.zero_dates)
     }
 
     fn push_row(&mut self, event: &DataEvent<'_>, record: Record, out: &mut Vec<Record>) {

@@ -39,6 +39,8 @@ pub struct TopicUse {
     pub needs_one_partition: bool,
     /// Whether some of the topic's records have no key. A compacted topic rejects such records.
     pub has_keyless_records: bool,
+    /// Whether different rows can have the same key, so that compaction would lose some.
+    pub has_shared_keys: bool,
 }
 
 /// Where and when a change happened.

@@ -61,9 +61,12 @@ impl RowRecordWriter {
         if table.routing_columns().all(|at| before[at] == after[at]) {
             return Ok(false);
         }
-        let (old_key, old_hash) = self.route(format, table, before)?;
-        let (new_key, new_hash) = self.route(format, table, after)?;
-        Ok(old_hash != new_hash || (format.splits_key_changes() && old_key != new_key))
+        let mut place = |row| -> Result<_, ValueError> {
+            let (_, hash) = self.route(format, table, row)?;
+            format.write_list(table, row, table.key(), self.json.clear())?;
+            Ok((hash, self.take_bytes()))
+        };
+        Ok(place(before)? != place(after)?)
     }
 
     fn whole_record(&mut self, format: &dyn Envelope, event: &DataEvent<'_>) -> Result<Record, ValueError> {

@@ -102,6 +102,17 @@ impl RecordTable {
         &self.key
     }
 
+    /// Whether no two rows have the same values in the columns of the record key.
+    pub(crate) fn has_unique_key(&self) -> bool {
+        let own = self.schema.key.iter().map(|key| key.columns.clone());
+        own.chain(unique_keys(&self.schema))
+            .any(|unique| unique.iter().all(|at| self.key.contains(at)))
+    }
+
+    pub(crate) fn has_origin(&self) -> bool {
+        self.schema.column_with(ColumnRole::Origin).is_some()
+    }
+
     pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
         self.key.iter().map(|at| self.columns[*at].name())
     }
@@ -190,18 +201,20 @@ fn own_key(table: &TableSchema) -> Vec<usize> {
     match &table.key {
         None => Vec::new(),
         Some(key) if key.index == "PRIMARY" => key.columns.clone(),
-        Some(key) => {
-            let ordinal = |name: &str| {
-                table
-                    .columns
-                    .iter()
-                    .position(|column| column.name == name && !column.is_nullable)
-            };
-            let mut unique = table.definition.indexes.iter().filter(|index| index.is_unique());
-            let first = unique.find_map(|index| index.whole_columns()?.into_iter().map(ordinal).collect());
-            first.unwrap_or_else(|| key.columns.clone())
-        }
+        Some(key) => unique_keys(table).next().unwrap_or_else(|| key.columns.clone()),
     }
+}
+
+/// Returns the ordinals of each unique key on whole NOT NULL columns.
+fn unique_keys(table: &TableSchema) -> impl Iterator<Item = Vec<usize>> {
+    let ordinal = |name: &str| {
+        table
+            .columns
+            .iter()
+            .position(|column| column.name == name && !column.is_nullable)
+    };
+    let unique = table.definition.indexes.iter().filter(|index| index.is_unique());
+    unique.filter_map(move |index| index.whole_columns()?.into_iter().map(ordinal).collect())
 }
 
 fn full_name(name: &TableName) -> String {

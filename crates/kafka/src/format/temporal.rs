@@ -101,6 +101,14 @@ impl TemporalValue {
         self.write_parts("T", digits, json.raw("\"")).raw("Z\"")
     }
 
+    /// Like `write_iso`, but only a TIMESTAMP has a zone.
+    pub(crate) fn write_text(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
+        match self.kind {
+            TemporalKind::Timestamp => self.write_iso(digits, json),
+            _ => self.write_parts("T", digits, json.raw("\"")).raw("\""),
+        }
+    }
+
     fn write_parts<'j>(self, separator: &str, digits: u8, json: &'j mut JsonWriter) -> &'j mut JsonWriter {
         match self.kind {
             TemporalKind::Date => self.write_date(json),

@@ -37,6 +37,7 @@ impl TopicList {
                 name,
                 needs_one_partition,
                 has_keyless_records: false,
+                has_shared_keys: false,
             });
         }
         Ok(*at)
@@ -48,6 +49,10 @@ impl TopicList {
 
     pub(crate) fn mark_keyless(&mut self, topic: usize) {
         self.topics[topic].has_keyless_records = true;
+    }
+
+    pub(crate) fn mark_shared_keys(&mut self, topic: usize) {
+        self.topics[topic].has_shared_keys = true;
     }
 
     pub(crate) fn limit(&mut self, topic: usize, bytes_max: usize) {

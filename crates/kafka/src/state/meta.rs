@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::state::fence::FenceRecord;
+use crate::state::ledger::Ledger;
 
 /// The key of the marker record that a new owner writes in order to find the end of the topic. The record's value is the
 /// transactional id and a random number.
@@ -26,6 +27,11 @@ const FENCE: &str = "fence";
 const PROGRESS: &str = "progress";
 const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
+const REMOVED: &str = "removed";
+/// This record survives a purge.
+const ENCODING: &str = "encoding";
+const PAUSED: &str = "paused";
+const TOPIC_PREFIX: &str = "topic/";
 
 /// A record to write: its key, and its value or `None` for a tombstone.
 pub(crate) type MetaRecord = (String, Option<Bytes>);
@@ -115,7 +121,7 @@ impl MetaContent {
     /// # Errors
     /// A record is missing or cannot be read.
     pub fn progress(&self) -> Result<(Progress, SplitTransactions), CorruptMeta> {
-        if self.0.keys().all(|key| key == FENCE) {
+        if self.0.keys().all(|key| key == FENCE || key == ENCODING) {
             return Ok(Default::default());
         }
         let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
@@ -144,35 +150,59 @@ impl MetaContent {
         Ok((progress, stored.split))
     }
 
-    /// Returns how many partitions each topic had when the job first wrote to it.
+    /// Returns the number of partitions of each topic to which the job writes.
     pub fn partitions(&self) -> BTreeMap<String, u32> {
         self.value(PARTITIONS).unwrap_or_default()
     }
 
-    /// Returns tombstones for every key except the fence.
+    pub(crate) fn ledger(&self) -> Result<Ledger, CorruptMeta> {
+        let topic = |key: &String| {
+            let name = key.strip_prefix(TOPIC_PREFIX)?;
+            Some(self.value(key).map(|state| (name.to_owned(), state)))
+        };
+        Ok(Ledger {
+            topics: self.0.keys().filter_map(topic).collect::<Result<_, _>>()?,
+            removed: self.optional(REMOVED)?.unwrap_or_default(),
+            encoding: self.optional(ENCODING)?,
+            paused: self.optional(PAUSED)?,
+        })
+    }
+
+    /// Returns tombstones for every key except the fence and the encoding.
     pub(crate) fn tombstones(&self) -> Vec<MetaRecord> {
         self.0
             .keys()
-            .filter(|key| *key != FENCE)
+            .filter(|key| *key != FENCE && *key != ENCODING)
             .map(|key| (key.clone(), None))
             .collect()
     }
 
     /// Returns the records that bring the topic's table definitions and copy state in line with `progress`. They also store the
-    /// partition count of each topic in `partitions`, but a count that is already stored is kept.
-    pub(crate) fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
+    /// partition counts and the ledger.
+    pub(crate) fn table_records(
+        &self,
+        progress: &Progress,
+        partitions: &BTreeMap<String, u32>,
+        ledger: &Ledger,
+    ) -> Vec<MetaRecord> {
         let names = TablesValue {
             tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
             copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
             scope: progress.scope.clone(),
             catalog: progress.catalog.clone(),
         };
-        for (topic, first) in self.partitions() {
-            partitions.entry(topic).and_modify(|count| *count = first);
-        }
         let mut records: BTreeMap<_, _> = self.tombstones().into_iter().collect();
         records.remove(PROGRESS);
-        records.extend([record(TABLES, &names), record(PARTITIONS, &partitions)]);
+        records.extend([record(TABLES, &names), record(PARTITIONS, partitions)]);
+        records.extend(
+            ledger
+                .topics
+                .iter()
+                .map(|(name, state)| record(&format!("{TOPIC_PREFIX}{name}"), state)),
+        );
+        records.extend((!ledger.removed.is_empty()).then(|| record(REMOVED, &ledger.removed)));
+        records.extend(ledger.encoding.iter().map(|encoding| record(ENCODING, encoding)));
+        records.extend(ledger.paused.iter().map(|paused| record(PAUSED, paused)));
         records.extend(
             progress
                 .tables
@@ -194,6 +224,10 @@ impl MetaContent {
                 None => self.0.remove(&key),
             };
         }
+    }
+
+    fn optional<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, CorruptMeta> {
+        self.0.contains_key(key).then(|| self.value(key)).transpose()
     }
 
     fn value<T: DeserializeOwned>(&self, key: &str) -> Result<T, CorruptMeta> {
@@ -266,7 +300,7 @@ mod tests {
             fence_record(&first()),
             progress_record(&progress, &BTreeMap::new(), Epoch(1), 0),
         ]);
-        content.apply(content.table_records(&progress, BTreeMap::new()));
+        content.apply(content.table_records(&progress, &BTreeMap::new(), &Ledger::default()));
         (content, progress)
     }
 
@@ -275,7 +309,7 @@ mod tests {
         let (content, mut progress) = written();
         assert_eq!(content.progress().unwrap().0, progress);
         progress.tables.remove(0);
-        let records = content.table_records(&progress, BTreeMap::new());
+        let records = content.table_records(&progress, &BTreeMap::new(), &Ledger::default());
         let keys: Vec<_> = records.iter().map(|(key, value)| (key.as_str(), value.is_some())).collect();
         assert_eq!(keys, [("table/`a.b`.`c`", false), ("tables", true)]);
     }

@@ -4,9 +4,13 @@
 
 pub(crate) mod fence;
 pub(crate) mod hanging;
+pub(crate) mod ledger;
 pub(crate) mod meta;
+pub(crate) mod row_effect;
+pub(crate) mod schedule;
 pub(crate) mod split;
 pub(crate) mod table_changes;
+pub(crate) mod writers;
 
 pub use fence::FenceRecord;
 pub use hanging::HangingTransaction;

@@ -1,154 +1,339 @@
-//! Updates a Kafka job's progress after a schema change or a change of scope.
+//! Computes a Kafka job's progress after a schema change, a change of scope or a change of the encoding, and finds the tables
+//! whose topics then differ from them.
 //!
-//! Used by `applier`. Unlike a MySQL table, a topic cannot be emptied. A table that is being copied again therefore keeps
-//! sending all its changes, so that consumers do not miss a delete (docs/algorithms/kafka.md#copy).
+//! Used by `applier::tables`. `schedule` decides what is done about each table.
 
-use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy, changed_filter};
+use std::collections::BTreeSet;
+
 use peer_replication::ddl::DdlOutcome;
-use peer_replication::ddl::mask_guard::changed_mask;
-use peer_replication::ddl::online_change::mismatch_reason;
 use peer_replication::diagnostic::Diagnostic;
+use peer_replication::job::kafka::RecordSpec;
 use peer_replication::scope::TableSelector;
-use peer_replication::stream::{CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, ScopeChange, key_differs};
-use peer_schema::definition::{Circumstances, TableChange, row_risk};
+use peer_replication::stream::{
+    CopyRow, Ddl, DdlStep, ExistingRowsAction, Progress, Replacement, RowEffect, ScopeChange, key_differs,
+};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableKind, TableSchema, reshape};
+use peer_schema::table::TableSchema;
 
-/// Returns the progress after a schema change, and the tables that must be copied again.
-///
-/// # Errors
-/// The rule for the new name of a table does not match its columns.
-pub(crate) fn after_ddl(
-    before: &Progress,
-    ddl: &Ddl,
-    wanted: &TableSelector,
-) -> Result<(Progress, Vec<TableName>), Vec<Diagnostic>> {
-    let mut outcome = DdlOutcome::begin(before, ddl, wanted);
-    let mut copied = Vec::new();
-    for step in &ddl.steps {
-        for name in apply(step, ddl, &mut outcome, before, wanted)? {
-            outcome.schedule_recopy(&name, old_rows(outcome.table(&name)));
-            copied.push(name);
-        }
-        // An earlier step of the same statement may have marked the table to be copied again. Update the list to use the table's
-        // new name.
-        if let DdlStep::Rename { pairs, .. } = step
-            && matches!(ddl.steps[0], DdlStep::Execute { .. })
-        {
-            copied.iter_mut().for_each(|name| *name = reshape::name_after(name, pairs));
-        }
-    }
-    let mut after = before.clone();
-    outcome.finish(before).apply(&mut after);
-    // Records cannot be compared with the source, so a child table is published again instead.
-    for row in after.copy.iter_mut().filter(|row| row.is_compared()) {
-        row.old_rows = old_rows(table_of(before, &row.table));
-    }
-    if !ddl.has_rows() {
-        after.executed.add(&ddl.gtid);
-        after.fingerprint.record(&ddl.gtid, ddl.commit_us);
-        after.position.clone_from(&ddl.position);
-    }
-    Ok((after, copied))
+use crate::format::error::FormatError;
+use crate::format::form::{RowOwner, TableForm};
+use crate::state::ledger::{RemovedTable, RuleFacts};
+use crate::state::row_effect;
+use crate::state::schedule::{Cause, UnloggedChange};
+
+#[derive(Debug)]
+pub(crate) struct TableChanges {
+    pub progress: Progress,
+    pub changed: Vec<UnloggedChange>,
+    pub removed: Vec<RemovedTable>,
 }
 
-/// Whether a consumer that repeats the change on a server like the source may get other rows than the source has.
-fn has_unpredictable_rows(step: &DdlStep, ddl: &Ddl, outcome: &DdlOutcome, old: &TableSchema, new: &TableSchema) -> bool {
-    let is_by_tool = matches!(step, DdlStep::Swap { .. });
-    let is_mismatched = |ghost| {
-        outcome
-            .catalog()
-            .ghost(ghost)
-            .is_none_or(|ghost| mismatch_reason(ghost, old, new).is_some())
-    };
-    let change = TableChange {
-        before: &old.definition,
-        after: &new.definition,
-        intent: &ddl.intent,
-    };
-    let circumstances = Circumstances {
-        session: &ddl.session,
-        target: ddl.session.server,
-        is_by_tool,
-        may_keep_wider_columns: false,
-        // Consumers can number the rows in a column that they have, but get a new column only from new records.
-        has_all_rows: !new
-            .definition
-            .columns
+/// The state from which the changes begin.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Before<'a> {
+    pub progress: &'a Progress,
+    pub removed: &'a [RemovedTable],
+    pub records: &'a RecordSpec,
+}
+
+/// A table that exists after a statement, and that the statement has touched.
+#[derive(Debug)]
+struct Touched {
+    /// Its name before the statement; `None` if its definition does not come from one of the job's tables.
+    from: Option<TableName>,
+    to: TableName,
+    /// `None` if the statement has left the table's rows as they are, or has created it.
+    change: Option<(Cause, RowEffect)>,
+}
+
+impl Before<'_> {
+    /// # Errors
+    /// The rule for the new name of a table does not match its columns.
+    pub(crate) fn after_ddl(self, ddl: &Ddl, wanted: &TableSelector) -> Result<TableChanges, Vec<Diagnostic>> {
+        let before = self.progress;
+        let mut outcome = DdlOutcome::begin(before, ddl, wanted);
+        let mut touched = Vec::new();
+        for step in &ddl.steps {
+            self.apply(step, ddl, &mut outcome, wanted, &mut touched)?;
+        }
+        let mut progress = before.clone();
+        outcome.finish(before).apply(&mut progress);
+        if !ddl.has_rows() {
+            progress.executed.add(&ddl.gtid);
+            progress.fingerprint.record(&ddl.gtid, ddl.commit_us);
+            progress.position.clone_from(&ddl.position);
+        }
+        let vacated = ddl
+            .steps
             .iter()
-            .any(|column| column.is_auto_increment && change.origin(&column.name).is_none()),
-        plain_columns: &[],
-        omitted_columns: &new.omitted_columns(),
-    };
-    matches!(step, DdlStep::Swap { ghost, .. } if is_mismatched(ghost))
-        || changed_mask(old, new, &ddl.intent).is_some()
-        || changed_filter(old, new, &ddl.intent).is_some()
-        || row_risk(change, circumstances).is_some()
-}
+            .filter(|step| matches!(step, DdlStep::Drop { .. } | DdlStep::Replace { .. } | DdlStep::Rename { .. }));
+        let vacated: Vec<_> = vacated
+            .flat_map(DdlStep::tables)
+            .filter_map(|name| table_of(before, name))
+            .collect();
+        let present: Vec<_> = touched
+            .iter()
+            .filter_map(|each| Some((each, table_of(&progress, &each.to)?)))
+            .collect();
+        let is_gone = |old: &&&TableSchema| !present.iter().any(|(_, new)| self.have_same_rows(old, new));
+        Ok(TableChanges {
+            changed: present
+                .iter()
+                .filter_map(|(each, new)| self.change_of(each, new, &vacated))
+                .collect(),
+            removed: vacated.iter().filter(is_gone).map(|old| self.removal(old)).collect(),
+            progress,
+        })
+    }
 
-/// Applies one step, and returns the tables that must be copied again. A table must be copied again if the step changed its
-/// rows, or if its key or topic changed while it was only partially copied.
-fn apply(
-    step: &DdlStep,
-    ddl: &Ddl,
-    outcome: &mut DdlOutcome,
-    before: &Progress,
-    wanted: &TableSelector,
-) -> Result<Vec<TableName>, Vec<Diagnostic>> {
-    let defined = ddl.resolved_table().cloned();
-    let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
-    let mut copied = Vec::new();
-    match (step, defined) {
-        (DdlStep::Create { .. }, Some(table)) => outcome.put(table),
-        (DdlStep::Execute { table: name, .. } | DdlStep::Swap { table: name, .. }, Some(new)) => {
-            let has_other_rows = outcome.table(name).is_some_and(|old| {
-                let event = if has_unpredictable_rows(step, ddl, outcome, old, &new) {
-                    TableEvent::UnsafeChange
-                } else {
-                    TableEvent::SafeChange
-                };
-                decide(before, old, event) == Reaction::Resync || (is_half_copied(name) && key_differs(old, &new))
-            });
-            copied.extend(has_other_rows.then(|| name.clone()));
-            outcome.invalidate_ghosts(name);
-            outcome.put(new);
-            if let DdlStep::Swap { ghost, .. } = step {
+    /// Returns the changes for an update of the job's tables, or a request to resynchronize some.
+    pub(crate) fn after_scope_change(self, change: &ScopeChange) -> TableChanges {
+        let before = self.progress;
+        let begun = |by: &Replacement| CopyRow {
+            since: by.since.clone(),
+            ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
+        };
+        let changed = |by: &Replacement| {
+            let name = &by.table.name;
+            let old = table_of(before, name).filter(|old| self.have_same_rows(old, &by.table));
+            let is_requested =
+                change.restart.is_some() || before.scope.as_ref().is_some_and(|scope| scope.is_older(&change.scope, name));
+            let cause = match old {
+                None => Cause::Joined,
+                Some(_) if is_requested => Cause::Requested,
+                Some(_) => Cause::Updated,
+            };
+            let earlier = old.and_then(|_| copy_of(before, name));
+            self.change(&by.table, old, earlier, cause, RowEffect::Rows)
+        };
+        let abandoned = before.tables.iter().filter(|table| change.abandons(&table.name));
+        TableChanges {
+            progress: change.progress_after(before.clone(), change.copied.iter().map(begun).collect()),
+            changed: change.copied.iter().map(changed).collect(),
+            removed: abandoned.map(|table| self.removal(table)).collect(),
+        }
+    }
+
+    /// Returns the changes for a new job with this progress.
+    pub(crate) fn after_start(self, progress: Progress) -> TableChanges {
+        let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
+        let joined = progress.tables.iter().filter(|table| copied.contains(&table.name));
+        TableChanges {
+            changed: joined
+                .map(|table| self.change(table, None, None, Cause::Joined, RowEffect::Rows))
+                .collect(),
+            removed: Vec::new(),
+            progress,
+        }
+    }
+
+    /// Returns the changes for a job whose topics were written with the options `recorded`.
+    pub(crate) fn after_encoding_change(self, recorded: &RecordSpec) -> TableChanges {
+        let changed = |table: &TableSchema| {
+            let (old, new) = (
+                TableForm::new(recorded, table).ok()?,
+                TableForm::new(self.records, table).ok()?,
+            );
+            let may_be_key = |name: &str| {
+                table
+                    .on_target()
+                    .definition
+                    .indexes
+                    .iter()
+                    .any(|index| index.is_unique() && index.columns().any(|own| own == name))
+            };
+            let mut different = old
+                .columns
+                .iter()
+                .zip(&new.columns)
+                .filter(|(old, new)| old != new)
+                .peekable();
+            let is_moved = old.partition_columns != new.partition_columns;
+            let effect = if old.key != new.key || is_moved {
+                RowEffect::Keys
+            } else if different.peek().is_none() {
+                return None;
+            } else if different.any(|(old, _)| may_be_key(&old.name)) {
+                RowEffect::Rows
+            } else {
+                RowEffect::Values
+            };
+            Some(UnloggedChange {
+                table: table.name.clone(),
+                cause: Cause::Updated,
+                effect,
+                earlier: copy_of(self.progress, &table.name).cloned(),
+                has_key: new.key.is_some(),
+                had_key: old.key.is_some(),
+                fault: (is_moved && old.key == new.key).then(|| FormatError::MovedKeys {
+                    table: table.target_name().clone(),
+                }),
+            })
+        };
+        TableChanges {
+            progress: self.progress.clone(),
+            changed: self.progress.tables.iter().filter_map(changed).collect(),
+            removed: Vec::new(),
+        }
+    }
+
+    fn apply(
+        self,
+        step: &DdlStep,
+        ddl: &Ddl,
+        outcome: &mut DdlOutcome,
+        wanted: &TableSelector,
+        touched: &mut Vec<Touched>,
+    ) -> Result<(), Vec<Diagnostic>> {
+        const OTHER_ROWS: Option<(Cause, RowEffect)> = Some((Cause::Statement, RowEffect::Rows));
+        let in_place = |name: &TableName, change| Touched {
+            from: Some(name.clone()),
+            to: name.clone(),
+            change,
+        };
+        match (step, ddl.resolved_table().cloned()) {
+            (DdlStep::Create { table: name, .. }, Some(table)) => {
+                outcome.put(table);
+                touched.push(Touched {
+                    from: None,
+                    ..in_place(name, None)
+                });
+            }
+            (DdlStep::Execute { table: name, .. }, Some(new)) => {
+                let is_half_copied = outcome.copy(name).is_some_and(|row| !row.is_done && row.cursor.is_some());
+                let effect = outcome.table(name).and_then(|old| {
+                    let loses_cursor = is_half_copied && key_differs(old, &new);
+                    row_effect::of_alteration(old, &new, &ddl.intent).max(loses_cursor.then_some(RowEffect::Values))
+                });
+                touched.push(in_place(name, effect.map(|effect| (Cause::Statement, effect))));
+                outcome.invalidate_ghosts(name);
+                outcome.put(new);
+            }
+            // The tool may have dropped or rewritten rows, whatever the change was.
+            (DdlStep::Swap { table: name, ghost }, Some(new)) => {
+                touched.push(in_place(name, OTHER_ROWS));
+                outcome.invalidate_ghosts(name);
+                outcome.put(new);
                 outcome.forget_ghost(ghost);
             }
+            (DdlStep::Exchange { .. } | DdlStep::Recopy { .. }, _) => {
+                touched.extend(step.tables().into_iter().map(|name| in_place(name, OTHER_ROWS)));
+            }
+            (DdlStep::Truncate { table }, _) => {
+                touched.push(in_place(table, Some((Cause::Truncated, RowEffect::Rows))));
+                outcome.invalidate_ghosts(table);
+            }
+            (DdlStep::Rename { pairs, moved }, _) => {
+                outcome.rename(pairs, moved, wanted)?;
+                let mut renamed = Vec::new();
+                for (from, to) in moved {
+                    let earlier = touched.extract_if(.., |each| each.to == *from).last();
+                    let earlier = earlier.unwrap_or_else(|| in_place(from, None));
+                    renamed.extend(to.clone().map(|to| Touched { to, ..earlier }));
+                }
+                touched.extend(renamed);
+            }
+            (DdlStep::Replace { table, by: Some(by) }, _) => {
+                outcome.replace(by, ExistingRowsAction::None);
+                touched.retain(|each| each.to != *table);
+                touched.push(Touched {
+                    from: None,
+                    ..in_place(table, OTHER_ROWS)
+                });
+            }
+            (DdlStep::Drop { table }, _) => outcome.remove(table),
+            (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
+            (DdlStep::AlterSchema { schema, collation }, _) => outcome.set_collation(schema, collation),
+            (DdlStep::Catalog(change), _) => outcome.note(change, ddl),
+            (DdlStep::Repoint { .. }, _) | (DdlStep::Create { .. } | DdlStep::Execute { .. } | DdlStep::Swap { .. }, None) => {}
         }
-        (DdlStep::Exchange { .. } | DdlStep::Recopy { .. }, _) => copied.extend(step.tables().into_iter().cloned()),
-        (DdlStep::Rename { pairs, moved }, _) => {
-            outcome.rename(pairs, moved, wanted)?;
-            let is_due = |from, to: &TableName| to != from && (table_of(before, to).is_some() || is_half_copied(from));
-            copied.extend(moved.iter().filter_map(|(from, to)| to.clone().filter(|to| is_due(from, to))));
-        }
-        (DdlStep::Replace { table, by: Some(by) }, _) => {
-            copied.extend(outcome.table(table).map(|_| table.clone()));
-            outcome.replace(by, ExistingRowsAction::None);
-        }
-        (DdlStep::Drop { table }, _) => outcome.remove(table),
-        (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
-        (DdlStep::Truncate { table }, _) => outcome.invalidate_ghosts(table),
-        (DdlStep::AlterSchema { schema, collation }, _) => outcome.set_collation(schema, collation),
-        (DdlStep::Catalog(change), _) => outcome.note(change, ddl),
-        (DdlStep::Repoint { .. }, _) | (DdlStep::Create { .. } | DdlStep::Execute { .. } | DdlStep::Swap { .. }, None) => {}
+        Ok(())
     }
-    Ok(copied)
-}
 
-/// Returns the progress after a change to the job's tables or a resync request.
-pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
-    let begun = |by: &Replacement| CopyRow {
-        since: by.since.clone(),
-        old_rows: old_rows(table_of(before, &by.table.name)),
-        ..CopyRow::started(by.table.name.clone(), by.rows_estimate)
-    };
-    change.progress_after(before.clone(), change.copied.iter().map(begun).collect())
-}
+    /// Returns how the table `new` differs from what its topic holds. `vacated` are the tables that have lost their names.
+    fn change_of(self, touched: &Touched, new: &TableSchema, vacated: &[&TableSchema]) -> Option<UnloggedChange> {
+        let origin = touched.from.as_ref().and_then(|name| table_of(self.progress, name));
+        let stayed = origin.filter(|old| self.have_same_rows(old, new));
+        let replaced = vacated.iter().copied().find(|old| self.have_same_rows(old, new));
+        let earlier = origin.or(replaced).and_then(|old| copy_of(self.progress, &old.name));
+        let (cause, effect) = match (stayed, touched.change) {
+            (Some(old), change) => {
+                let forms = self.form(old).zip(self.form(new));
+                let of_forms = forms.map_or(Some(RowEffect::Keys), |(old, new)| row_effect::of_forms(&old, &new));
+                let effect = change.map(|(_, effect)| effect).max(of_forms)?;
+                (change.map_or(Cause::Statement, |(cause, _)| cause), effect)
+            }
+            (None, _) if origin.is_some() => (Cause::Moved, RowEffect::Rows),
+            (None, _) if replaced.is_some() || self.removed_rows(new).is_some() => (Cause::Statement, RowEffect::Rows),
+            (None, Some(_)) => (Cause::Joined, RowEffect::Rows),
+            (None, None) => return None,
+        };
+        Some(self.change(new, stayed.or(replaced), earlier, cause, effect))
+    }
 
-/// Whether a schema change alters the keys of a table's records.
-pub(crate) fn changes_keys(before: &TableSchema, after: &TableSchema) -> bool {
-    before.key_names() != after.key_names() || before.key.is_some() && key_differs(before, after)
+    /// `old` is the definition with which the table's records in the topic were written, if the job has it.
+    fn change(
+        self,
+        new: &TableSchema,
+        old: Option<&TableSchema>,
+        earlier: Option<&CopyRow>,
+        cause: Cause,
+        effect: RowEffect,
+    ) -> UnloggedChange {
+        let new_form = self.form(new);
+        let old_form = old.and_then(|old| self.form(old));
+        let new_key = new_form.as_ref().and_then(|form| form.key.as_ref());
+        let (is_rekeyed, had_key) = match (&old_form, old, self.removed_rows(new)) {
+            (Some(form), _, _) => (form.key.as_ref() != new_key, form.key.is_some()),
+            // The options name a column by the name that it has only now.
+            (None, Some(old), _) => (true, old.key.is_some()),
+            (None, None, Some(removed)) => (removed.key.as_ref() != new_key, true),
+            (None, None, None) => (false, true),
+        };
+        let misread = |(old, form): (&TableForm, &TableForm)| {
+            old.columns.iter().find_map(|column| {
+                Some(FormatError::ChangedMeaning {
+                    setting: column.misreading(form.column(&column.name)?)?,
+                    table: new.target_name().clone(),
+                    column: column.name.clone(),
+                })
+            })
+        };
+        UnloggedChange {
+            table: new.name.clone(),
+            cause,
+            effect: if is_rekeyed { RowEffect::Keys } else { effect },
+            earlier: earlier.cloned(),
+            has_key: new_key.is_some(),
+            had_key,
+            fault: old_form.as_ref().zip(new_form.as_ref()).and_then(misread),
+        }
+    }
+
+    fn removal(self, table: &TableSchema) -> RemovedTable {
+        let unknown_key = || table.key.as_ref().map(|_| String::new());
+        RemovedTable {
+            owner: RowOwner::new(self.records, table),
+            rule: RuleFacts::of(table),
+            key: self.form(table).map_or_else(unknown_key, |form| form.key),
+            is_requested: false,
+            is_stale: false,
+        }
+    }
+
+    fn removed_rows(&self, table: &TableSchema) -> Option<&RemovedTable> {
+        let mut removed = self.removed.iter();
+        removed.find(|removed| removed.owner.has_same_rows(&RowOwner::new(self.records, table)))
+    }
+
+    fn have_same_rows(self, one: &TableSchema, other: &TableSchema) -> bool {
+        one.target_name() == other.target_name()
+            && RowOwner::new(self.records, one).has_same_rows(&RowOwner::new(self.records, other))
+    }
+
+    fn form(self, table: &TableSchema) -> Option<TableForm> {
+        TableForm::new(self.records, table).ok()
+    }
 }
 
 /// Returns the definitions of each affected table before and after a schema change, in the form that consumers see.
@@ -167,38 +352,10 @@ pub(crate) fn affected_tables(ddl: &Ddl, before: &Progress, after: &Progress) ->
     tables.filter(|(before, after)| before.is_some() || after.is_some()).collect()
 }
 
-/// Returns how a new copy treats the table's previously published rows. `Published` is used only for a table with a key.
-/// Without a key, consumers could not recognize a copied row as a duplicate of an insert that they have just received.
-fn old_rows(known: Option<&TableSchema>) -> ExistingRowsAction {
-    if known.is_some_and(|known| known.key.is_some()) {
-        ExistingRowsAction::Published
-    } else {
-        ExistingRowsAction::None
-    }
-}
-
-fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a TableSchema> {
+pub(crate) fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a TableSchema> {
     progress.tables.iter().find(|table| table.name == *name)
 }
 
-fn copy_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a CopyRow> {
+pub(crate) fn copy_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a CopyRow> {
     progress.copy.iter().find(|row| row.table == *name)
-}
-
-/// Returns the reaction to an event in `table`, one of the job's tables in `progress`.
-pub(crate) fn decide(progress: &Progress, table: &TableSchema, event: TableEvent) -> Reaction {
-    let is_shared = table
-        .map
-        .as_ref()
-        .is_some_and(|map| map.merge || map.transforms.origin_filter().is_some())
-        || progress
-            .tables
-            .iter()
-            .any(|other| other.name != table.name && other.target_name() == table.target_name());
-    let occupancy = if is_shared { Occupancy::Shards } else { Occupancy::Exclusive };
-    Tenancy {
-        kind: TableKind::Topic,
-        occupancy,
-    }
-    .decide(event)
 }

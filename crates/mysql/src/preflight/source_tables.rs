@@ -90,7 +90,7 @@ pub(super) async fn check(
             continue;
         };
         if !spec.sink.replays_cascades() {
-            findings.extend(unlogged_cascade(&schema));
+            findings.extend(cascades::unpublished(&schema, spec).filter(|_| schema.has_unlogged_cascades()));
             schema.cascades.clear();
         }
         if let Some(warning) = other_engine(&schema) {
@@ -190,22 +190,6 @@ fn other_engine(table: &TableSchema) -> Option<Diagnostic> {
         format!("engine {engine}: writes are blocked while the copy reads a chunk"),
         "InnoDB (on a MySQL target, the table uses InnoDB in any case)",
         Action::convert_to_innodb(&table.name).on(Side::Source),
-    ))
-}
-
-/// Returns a warning if the table has a foreign key cascade that the binlog omits, because those changes never reach a Kafka
-/// topic.
-fn unlogged_cascade(table: &TableSchema) -> Option<Diagnostic> {
-    let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
-    let object = format!("table {} of the source", table.name);
-    let check = Check::new(ErrorCode::CascadesToKafka, &object);
-    Some(check.warn(
-        format!(
-            "foreign key `{}` cascades from {}, but the server does not log cascaded changes, so Kafka gets no records of them",
-            cascade.constraint, cascade.parent
-        ),
-        "every change in the binlog",
-        "let consumers apply the cascade, let the application change the child rows itself, or use MySQL 9.6 or later",
     ))
 }
 

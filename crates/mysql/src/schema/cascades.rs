@@ -5,7 +5,8 @@
 //! `stages::source_flow` after a schema change. This module changes nothing.
 
 use peer_replication::contract::repeats_cascades;
-use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::{JobSpec, Risk, StartPoint};
 use peer_schema::definition::{ForeignKey, ReferenceAction};
 use peer_schema::sql::name::{TableName, has_name, is_helper_table};
 use peer_schema::table::{Cascade, TableSchema};
@@ -116,6 +117,27 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
              cascade itself; a foreign key with RESTRICT; or MySQL 9.6 or later, which logs cascaded changes",
         format!("change foreign key `{}` to RESTRICT on the source", cascade.constraint),
     )
+}
+
+/// Returns the fault of a table that receives cascades, in a job whose target cannot repeat them. It applies if the source does not
+/// log them.
+pub(crate) fn unpublished(table: &TableSchema, spec: &JobSpec) -> Option<Diagnostic> {
+    let is_affected =
+        !spec.sink.replays_cascades() && !spec.source.endpoint.ignores_binlog && spec.source.start != StartPoint::SnapshotOnly;
+    let key = table.definition.cascading_keys().next()?;
+    (is_affected && !spec.accepts(Risk::UnloggedCascades)).then(|| {
+        Diagnostic::new(
+            ErrorCode::CascadesToKafka,
+            format!("table {} of the source", table.name),
+            format!(
+                "foreign key `{}` cascades from {}, but the server does not log the rows that it changes, so consumers would keep them",
+                key.name, key.parent
+            ),
+            "a foreign key with RESTRICT, or MySQL 9.6 or later",
+            Action::edit_job(format!("add \"{}\" to `accept`", Risk::UnloggedCascades))
+                .note("Consumers must then repeat the cascade, or `peer resync` removes the orphans."),
+        )
+    })
 }
 
 /// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when

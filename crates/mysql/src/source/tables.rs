@@ -179,8 +179,7 @@ pub(crate) async fn definitions_of(
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
         if !spec.sink.replays_cascades() {
-            // Only a MySQL target can repeat a cascade. For other targets, `peer check` warns that cascaded changes are not
-            // replicated.
+            // Only a MySQL target can repeat a cascade. For other targets, see `cascades::unpublished`.
             table.cascades.clear();
         }
         match map_of(table, chosen, &wanted) {

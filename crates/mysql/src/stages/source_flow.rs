@@ -296,6 +296,20 @@ impl SourceStages<'_> {
         self.check_circular(&changed, &start.target_uuid).await
     }
 
+    /// A Kafka sink subscribes again after each schema change, so this also finds a foreign key that is added later.
+    async fn check_unpublished_cascades(&self, session: &mut Session, tables: &[TableSchema]) -> Result<(), Error> {
+        let next_scope = self.next_scope.borrow().as_ref().map(|scope| scope.selector());
+        let is_kept = |table: &&TableSchema| next_scope.as_ref().is_none_or(|wanted| wanted.choice(&table.name).is_some());
+        let fault = tables
+            .iter()
+            .filter(is_kept)
+            .find_map(|table| cascades::unpublished(table, &self.spec));
+        match fault {
+            Some(fault) if cascades::has_unlogged_cascades(session).await? => Err(Error::refused(fault)),
+            _ => Ok(()),
+        }
+    }
+
     async fn check_circular(&self, tables: &[TableSchema], target_uuid: &str) -> Result<(), FlowError> {
         if !tables.is_empty() {
             let mut session = session::connect(&self.database()).await?;
@@ -385,6 +399,7 @@ impl SourceStages<'_> {
     ) -> Result<BinlogReader, FlowError> {
         let endpoint = &self.database();
         let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;
+        self.check_unpublished_cascades(&mut session, &start.tables).await?;
         session.close().await;
         let interest = Interest::Tables {
             scope: Arc::new(scope.clone()),

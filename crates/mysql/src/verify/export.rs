@@ -22,7 +22,7 @@ const ABANDONED: FlowError = FlowError::Ended("both sides were being compared, b
 
 /// One line of an export.
 #[derive(Serialize)]
-pub(crate) struct ExportedRow {
+pub struct ExportedRow {
     /// The table's name on the source.
     pub table: String,
     pub key: String,
@@ -33,7 +33,7 @@ pub(crate) struct ExportedRow {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct ExportedValues {
+pub struct ExportedValues {
     pub source: Option<RowDisplay>,
     pub target: Option<RowDisplay>,
     /// Why the values could not be read.
@@ -50,7 +50,7 @@ pub fn channel() -> (ExportWriter, ExportReader) {
 pub struct ExportWriter(mpsc::Sender<String>);
 
 impl ExportWriter {
-    pub(crate) async fn write(&self, rows: &[ExportedRow]) -> Result<(), FlowError> {
+    pub async fn write(&self, rows: &[ExportedRow]) -> Result<(), FlowError> {
         let line = |row| serde_json::to_string(row).expect("a row has only text keys") + "\n";
         let lines: String = rows.iter().map(line).collect();
         let mut rest = lines.as_str();
@@ -69,7 +69,7 @@ impl ExportWriter {
     }
 
     /// Waits until the caller has fetched everything.
-    pub(crate) async fn flush(&self) -> Result<(), FlowError> {
+    pub async fn flush(&self) -> Result<(), FlowError> {
         match timeout(FETCH_TIMEOUT, self.0.reserve_many(PIECES_MAX)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ABANDONED),

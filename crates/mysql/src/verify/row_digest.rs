@@ -11,12 +11,13 @@ use peer_replication::scope::{MaskKeys, Projection};
 use peer_replication::verify::outline::TableOutline;
 use peer_replication::verify::{ROWS_MAX, RangeDigest, RowDigest, RowsDigest, RowsRequest, RowsResponse, query_timeout};
 use peer_schema::quote;
-use peer_schema::row::{Key, Row};
+use peer_schema::row::key::key_of;
+use peer_schema::row::{Key, Row, RowLayout};
 use peer_schema::table::{Column, ColumnKind, TableSchema};
 use tokio::time::{Instant, sleep};
 
 use crate::base_table;
-use crate::canonical::{encode_key, select_expression, select_written};
+use crate::canonical::{encode_key, select_expression, select_rows, select_written};
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::schema::inspect::{self, modern_name};
@@ -29,6 +30,8 @@ use crate::verify::projected_rows::ProjectedRows;
 
 /// Maximum total bytes of rows in an answer, so that it fits in one message. A larger row is not shown.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
+/// Maximum total bytes of the rows that this peer digests for one answer.
+const RANGE_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct RowDigester {
@@ -99,6 +102,13 @@ impl RowDigester {
             }
             RowsRequest::Keys(keys) => answer.rows = self.rows(&self.any_of(keys)?).await?,
             RowsRequest::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
+            RowsRequest::RecordDigests { low, .. } => answer = self.next_whole_rows(low.as_ref()).await?,
+            RowsRequest::RecordContents(keys) => {
+                let found = self.whole_rows(&self.any_of(keys)?, CONTENT_BYTES_MAX).await?;
+                let bytes = |found: &RowsResponse| found.contents.iter().map(|hex| hex.len() as u64 / 2).sum::<u64>();
+                let fitting = found.filter(|found| bytes(found) <= CONTENT_BYTES_MAX);
+                answer = fitting.ok_or_else(|| too_large(&self.table))?;
+            }
             RowsRequest::Alike(digest) => (answer.contents, answer.rows) = self.identical_rows(digest).await?,
             RowsRequest::Buckets => answer.rows = self.buckets().await?,
             RowsRequest::InBuckets(buckets) => answer.rows = self.rows_in(buckets).await?,
@@ -313,28 +323,69 @@ impl RowDigester {
             self.from(),
             filter_sql(&self.table)?
         );
-        let table = self.table.clone();
+        // Check the size again, because the read always returns at least one row, even if that row exceeds the limit.
+        let bytes = |rows: &Vec<Row>| rows.iter().map(|row| row.0.len() as u64).sum::<u64>();
+        let rows = self.select(sql, CONTENT_BYTES_MAX).await?;
+        let rows = rows.filter(|rows| bytes(rows) <= CONTENT_BYTES_MAX);
+        self.as_contents(rows.ok_or_else(|| too_large(&self.table))?)
+    }
+
+    /// Returns as many rows after `low` as fit in memory, and the end of their range.
+    async fn next_whole_rows(&mut self, low: Option<&Key>) -> Result<RowsResponse, Error> {
+        let table = Arc::clone(&self.table);
+        let mut rows = ROWS_MAX as u64;
+        loop {
+            let high = self.reader.bound_before(&table, low, None, rows).await?;
+            let range = key_range_of(&table, low, high.as_ref())?;
+            if let Some(mut found) = self.whole_rows(&range, RANGE_BYTES_MAX).await? {
+                found.ranges = vec![RangeDigest { high, digest: None }];
+                return Ok(found);
+            }
+            if rows == 1 {
+                return Err(too_large(&table));
+            }
+            rows = rows.div_ceil(8);
+        }
+    }
+
+    /// Returns the matching rows as the copy reads them, and their keys; `None` if they exceed `bytes_max`.
+    async fn whole_rows(&mut self, condition: &str, bytes_max: u64) -> Result<Option<RowsResponse>, Error> {
+        let rest = format!("FROM {} WHERE {condition} AND {}", self.from(), filter_sql(&self.table)?);
+        let Some(rows) = self.select(select_rows(&self.table, self.flavor, &rest), bytes_max).await? else {
+            return Ok(None);
+        };
+        let layout = RowLayout::new(&self.table);
+        let keyed = |row: &Row| {
+            Ok(RowDigest {
+                key: key_of(&self.table, &layout, row).map_err(|error| Error::bad_row(&self.table.name, error))?,
+                digest: String::new(),
+                count: 1,
+            })
+        };
+        Ok(Some(RowsResponse {
+            rows: rows.iter().map(keyed).collect::<Result<_, Error>>()?,
+            contents: self.as_contents(rows)?,
+            ..RowsResponse::default()
+        }))
+    }
+
+    /// Runs a query for rows; `None` if there are several, and they exceed `bytes_max`.
+    async fn select(&mut self, sql: String, bytes_max: u64) -> Result<Option<Vec<Row>>, Error> {
+        let table = Arc::clone(&self.table);
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        let rows = loop {
-            match self.reader.select(&table, sql.clone(), CONTENT_BYTES_MAX).await? {
-                Selected::Rows(rows) => break Some(rows),
-                Selected::TooLarge => break None,
+        loop {
+            match self.reader.select(&table, sql.clone(), bytes_max).await? {
+                Selected::Rows(rows) => return Ok(Some(rows)),
+                Selected::TooLarge => return Ok(None),
                 Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_DELAY).await,
                 Selected::Discarded | Selected::Ended => return Err(yield_timeout(&self.reader)),
             }
-        };
-        // Check the size again, because the read always returns at least one row, even if that row exceeds the limit.
-        let bytes = |rows: &Vec<Row>| rows.iter().map(|row| row.0.len() as u64).sum::<u64>();
-        let Some(rows) = rows.filter(|rows| bytes(rows) <= CONTENT_BYTES_MAX) else {
-            return Err(Error::unsuitable(
-                format!("a row of table {}", table.name),
-                format!("more than {CONTENT_BYTES_MAX} bytes"),
-                "a row that fits in a message between two peers",
-                "`--repair apply` repairs such rows too",
-            ));
-        };
+        }
+    }
+
+    fn as_contents(&self, rows: Vec<Row>) -> Result<Vec<String>, Error> {
         let on_target = |row: Row| match &self.projection {
-            Some(projection) => (projection.row(row, Some(unix_us()))).map_err(|error| Error::bad_row(&table.name, error)),
+            Some(projection) => (projection.row(row, Some(unix_us()))).map_err(|error| Error::bad_row(&self.table.name, error)),
             None => Ok(row),
         };
         rows.into_iter()
@@ -426,6 +477,15 @@ impl RowDigester {
 /// string is silently 0 on MySQL 5.7 and MariaDB.
 fn sum_of(digest: &str) -> String {
     format!("CAST(SUM(CAST(CONV(RIGHT({digest}, 15), 16, 10) AS UNSIGNED)) AS CHAR)")
+}
+
+fn too_large(table: &TableSchema) -> Error {
+    Error::unsuitable(
+        format!("a row of table {}", table.name),
+        format!("more than {CONTENT_BYTES_MAX} bytes"),
+        "a row that fits in a message between two peers",
+        "`--repair apply` repairs such rows too",
+    )
 }
 
 fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {

@@ -113,6 +113,11 @@ pub fn overlaps_with_job(spec: &JobSpec, other: &JobSpec, own: &[JobTableInfo]) 
     writers
 }
 
+/// Whether `other` may write to the table `target` on the same target as `spec`.
+pub fn shares_table(spec: &JobSpec, other: &JobSpec, target: &TableName) -> bool {
+    spec.name != other.name && has_same_target(spec, other) && !writers_into(other, target).is_empty()
+}
+
 /// Whether both jobs write to the same server address and, for Kafka, use the same topic prefix.
 pub fn has_same_target(spec: &JobSpec, other: &JobSpec) -> bool {
     let [prefix, other_prefix] = [spec, other].map(|job| match &job.sink.kind {

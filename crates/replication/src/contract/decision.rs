@@ -104,17 +104,18 @@ impl Tenancy {
             (E::UnsafeChange, _, _) => Resync,
             // The new table receives only the job's own writes.
             (E::OnlineChange, Mirror, Exclusive) => Rebuild,
-            (E::OnlineChange, Topic, _) => Apply,
+            (E::OnlineChange, Topic, Shards | ForeignRows) => Stop,
             // Without a `reverse_job`, a resynchronization could overwrite the other site's changes.
             (E::OnlineChange, TwoWay | TwoWaySlice, Exclusive | Shards) | (E::OnlineChange, Shared | SharedArchive, Exclusive) => Apply,
             // No row count can show that the tool has omitted no row.
             (E::OnlineChange, _, _) => Resync,
 
-            // A topic has no definition to protect, and its records cannot be taken back.
-            (E::NarrowColumn | E::ConvertColumn | E::RenameColumn | E::DropColumn | E::LoseColumn, Topic, _) => Apply,
-            (E::RedefineKey | E::RenameTable | E::UpdateKey, Topic, _) | (E::Truncate, Topic, Exclusive) => Apply,
-            (E::RewriteKey | E::ExchangePartition, Topic, _) => Resync,
-            (E::DropPartition | E::Truncate | E::DropTable | E::Cascade | E::SurplusRow | E::NarrowRule, Topic, _) => Skip,
+            // A topic has no definition to protect, and every statement that may change its rows is followed by a reconciliation.
+            (E::UpdateKey | E::SurplusRow, Topic, _) | (E::NarrowRule, Topic, Exclusive) => Apply,
+            (E::NarrowColumn | E::ConvertColumn | E::RenameColumn | E::DropColumn, Topic, _) => Resync,
+            // The job cannot tell its keys from those of the other writers.
+            (E::Cascade, Topic, _) | (_, Topic, Shards | ForeignRows) => Stop,
+            (_, Topic, Exclusive) => Resync,
 
             (E::NarrowColumn | E::DropColumn | E::LoseColumn, _, ForeignRows) => Skip,
             (E::DropColumn, _, Exclusive) => Apply,

@@ -6,7 +6,7 @@
 //! copied ranges. This module does no I/O. If only the server can order a table's keys, the caller must supply the results of the
 //! comparisons.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use peer_schema::row::cascade::{CascadeGraph, may_change_keys};
 use peer_schema::row::{Change, Key, RowError};
@@ -33,6 +33,8 @@ pub struct CopyState {
     tables: BTreeMap<SchemaId, CopyTable>,
     family: CascadeGraph,
     restarted: Vec<SchemaId>,
+    /// The tables for whose chunks the sink is not ready.
+    deferred: BTreeSet<SchemaId>,
 }
 
 impl CopyState {
@@ -45,10 +47,12 @@ impl CopyState {
         let numbers: HashMap<&TableName, (SchemaId, &TableSchema)> =
             (0..).map(SchemaId).zip(schemas).map(|table| (&table.1.name, table)).collect();
         let mut tables = BTreeMap::new();
+        let mut deferred = BTreeSet::new();
         for row in copy {
             let Some(&(number, schema)) = numbers.get(&row.table) else {
                 continue;
             };
+            deferred.extend(row.reconciliation.is_deferred.then_some(number));
             let cursor = if schema.key.is_some() { row.cursor.clone() } else { None };
             tables.insert(
                 number,
@@ -59,6 +63,7 @@ impl CopyState {
             tables,
             family: CascadeGraph::new(schemas),
             restarted: Vec::new(),
+            deferred,
         }
     }
 
@@ -68,11 +73,11 @@ impl CopyState {
         std::mem::take(&mut self.restarted)
     }
 
-    /// Whether the table must wait until its parent tables are copied. A parent row must reach the target before the child
+    /// Whether the table must wait for the sink, or until its parent tables are copied. A parent row must reach the target before the child
     /// rows to which it cascades.
     pub fn is_held(&self, id: SchemaId) -> bool {
         let is_open = |parent: SchemaId| self.tables.get(&parent).is_some_and(|table| !table.is_done());
-        self.family.prerequisites(id).any(is_open)
+        self.deferred.contains(&id) || self.family.prerequisites(id).any(is_open)
     }
 
     /// The copy of one table. `None` if it is not copied.

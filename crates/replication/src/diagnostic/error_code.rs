@@ -167,6 +167,9 @@ error_codes! {
     KafkaDdlResultUnknown = 1510,
     KafkaDeliveryRisk = 1511,
     KafkaHangingTransaction = 1512,
+    KafkaMissingDeletes = 1513,
+    KafkaStaleTable = 1514,
+    KafkaUnsuitableBroker = 1515,
 
     // data_dir
     DataDirLocked = 1601,

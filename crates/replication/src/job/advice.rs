@@ -138,12 +138,8 @@ fn resync(spec: &JobSpec, sources: &[TableName]) -> ActionStep {
 
 fn resync_effect(spec: &JobSpec, code: ErrorCode, skips_backlog: bool) -> String {
     let Some(sink) = spec.sink.as_mysql() else {
-        let loss = if skips_backlog {
-            ", but never the backlog's changes and deletes"
-        } else {
-            ""
-        };
-        return format!("This publishes all rows again{loss}.");
+        let skipping = if skips_backlog { "skips the backlog, " } else { "" };
+        return format!("This {skipping}publishes the rows that differ, and deletes the keys that the source lacks.");
     };
     match (&sink.reverse_job, code) {
         (_, ErrorCode::TargetTableMissing) => "This creates the table and copies its rows again.".to_owned(),

@@ -14,6 +14,7 @@ use crate::diagnostic::Diagnostic;
 use crate::diagnostic::error_code::ErrorCode;
 use crate::ids::JobName;
 use crate::job::database::TlsMode;
+use crate::job::kafka::{DebeziumVersion, ValueModes};
 use crate::job::key::{JobKey, KeyTable};
 use crate::job::settings::unknown_keys;
 use crate::job::spec::{ApplySpec, JobSpec};
@@ -153,6 +154,16 @@ pub fn add_implied_values(file: &mut Value) {
     for (table, name, value) in implied_values(file) {
         if file[table].get(name).is_none() {
             file[table][name] = value;
+        }
+    }
+    // A document omits the default of `compat`, so it must name the modes that this key selects.
+    if let Some(Value::Object(options)) = file.pointer_mut("/sink/debezium")
+        && options.get("compat") == Some(&json!(DebeziumVersion::default()))
+        && options.get("schemas") != Some(&json!(true))
+        && let Value::Object(modes) = json!(ValueModes::default())
+    {
+        for (name, mode) in modes {
+            options.entry(name).or_insert(mode);
         }
     }
 }

@@ -36,6 +36,14 @@ choice! {
         TargetEvents = "target-events",
         /// The target computes other values for a stored generated column than the source has.
         GeneratedValues = "generated-values",
+        /// A foreign key changes rows that the source does not log, so Kafka gets no records of them.
+        UnloggedCascades = "unlogged-cascades",
+        /// A Kafka record's encoding cannot hold a value, or a schema change alters the meaning of a field.
+        LossyValues = "lossy-values",
+        /// Different rows can have the same Kafka record key.
+        SharedKeys = "shared-keys",
+        /// Partitions were added to a topic, so the records of one key can be in two partitions.
+        MovedKeys = "moved-keys",
     }
 }
 

@@ -191,6 +191,10 @@ pub struct SinkDetails {
     /// The job's tables, grouped by the kind of their contracts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub table_kinds: Vec<KindGroup>,
+    /// The first topics that may lack deletes, because an operator has accepted that or the job has skipped a statement; absent if
+    /// there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_deletes: Vec<String>,
     /// The result of the continuous comparison; absent if the job has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<ContinuousReport>,

@@ -10,8 +10,7 @@ use peer_schema::printable::shortened;
 use serde_json::{Map, Value};
 
 use self::KeyEffect::{
-    Immediate, NextGroup, Placement, Progress, RecordColumns, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress,
-    TargetAddress,
+    Encoding, Immediate, NextGroup, Placement, Progress, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress, TargetAddress,
 };
 use crate::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 
@@ -59,6 +58,7 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.password", Restart).checked(),
     entry("sink.tls", Restart).checked(),
     entry("sink.ca", Restart).checked(),
+    entry("sink.on_ddl", Restart),
     // A MySQL target
     entry("sink.host", TargetAddress).checked(),
     entry("sink.port", TargetAddress).checked(),
@@ -66,7 +66,6 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.meta_schema", Progress).checked(),
     entry("sink.on_conflict", NextGroup).settable().mysql_only(),
     entry("sink.existing_table", Restart),
-    entry("sink.on_ddl", Restart),
     entry("sink.drop_triggers", Restart).checked(),
     entry("sink.objects", Restart).checked(),
     entry("sink.accounts", Restart).checked(),
@@ -83,13 +82,15 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.transactional_id_prefix", Progress).checked(),
     entry("sink.large_transactions", Restart),
     entry("sink.compression", Restart),
-    // Kafka records. The job's tables are unknown here, so a type mode counts even if no key column has that type.
+    entry("sink.auto_resync_rows", Restart),
+    entry("sink.missing_deletes", Restart),
+    // Kafka records
     entry("sink.format", RecordKeys).checked(),
     entry("sink.topic_prefix", RecordKeys).checked(),
     entry("sink.topic", RecordKeys).checked(),
     entry("sink.partition", RecordKeys).checked(),
-    entry("sink.partition_columns", RecordColumns).checked(),
-    entry("sink.key_columns", RecordColumns).checked(),
+    entry("sink.partition_columns", Encoding).checked(),
+    entry("sink.key_columns", Encoding).checked(),
     entry("sink.oversized", Restart).checked(),
     entry("sink.debezium.tombstones", Restart).checked(),
     entry("sink.debezium.truncates", Restart).checked(),
@@ -104,21 +105,21 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.debezium.comments", RecordSchemas).checked(),
     entry("sink.debezium.schemas", RecordKeys).checked(),
     entry("sink.debezium.names", RecordKeys).checked(),
-    entry("sink.debezium.decimal", RecordKeys).checked(),
-    entry("sink.debezium.unsigned", RecordKeys).checked(),
-    entry("sink.debezium.binary", RecordKeys).checked(),
-    entry("sink.debezium.time", RecordKeys).checked(),
-    entry("sink.debezium.tinyint1_as_bool", RecordKeys).checked(),
-    entry("sink.debezium.null_as_default", RecordKeys).checked(),
+    entry("sink.debezium.decimal", Encoding).checked(),
+    entry("sink.debezium.unsigned", Encoding).checked(),
+    entry("sink.debezium.binary", Encoding).checked(),
+    entry("sink.debezium.time", Encoding).checked(),
+    entry("sink.debezium.tinyint1_as_bool", Encoding).checked(),
+    entry("sink.debezium.null_as_default", Encoding).checked(),
     entry("sink.canal.schema_changes", Restart).checked(),
-    entry("sink.canal.enum_as", RecordKeys).checked(),
-    entry("sink.canal.zero_dates", RecordKeys).checked(),
+    entry("sink.canal.enum_as", Encoding).checked(),
+    entry("sink.canal.zero_dates", Encoding).checked(),
     entry("sink.maxwell.schema_changes", Restart).checked(),
     entry("sink.maxwell.bootstrap", Restart).checked(),
     entry("sink.maxwell.query", Restart).checked(),
     entry("sink.maxwell.position", Restart).checked(),
     entry("sink.maxwell.primary_key", Restart).checked(),
-    entry("sink.maxwell.zero_dates", RecordKeys).checked(),
+    entry("sink.maxwell.zero_dates", Encoding).checked(),
     // Tuning
     entry("link.compression", Restart),
     entry("link.rate", Immediate).settable(),
@@ -202,8 +203,8 @@ enum KeyEffect {
     RecordKeys,
     /// Like `RecordKeys` if the records carry their schemas, and otherwise like `Restart`.
     RecordSchemas,
-    /// Changes the keys or partitions of some tables, but must remain editable for renamed columns and new tables.
-    RecordColumns,
+    /// The sink reconciles the tables whose records the new value changes.
+    Encoding,
 }
 
 impl KeyEffect {
@@ -401,9 +402,9 @@ fn impact(effect: KeyEffect, standing: UpdateBase) -> (Impact, &'static str) {
             Impact::NewCopy,
             "new records would have different keys, partitions or topics than earlier records of the same rows",
         ),
-        RecordColumns => (
-            restart,
-            "if this table already has records, later records get different keys or partitions",
+        Encoding => (
+            Impact::CopyTables,
+            "the rows whose records change are published again, so consumers must be able to read both forms",
         ),
         Scope => (
             Impact::CopyTables,

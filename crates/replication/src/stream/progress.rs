@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Seq;
 use crate::scope::job_scope::JobScope;
+use crate::serialization::default_value::is_default;
 use crate::stream::binlog_position::BinlogPosition;
 use crate::stream::catalog::Catalog;
 use crate::stream::fingerprint::Fingerprint;
@@ -101,6 +102,37 @@ pub struct CopyRow {
     pub old_rows: ExistingRowsAction,
     #[serde(default, skip_serializing_if = "ResyncCounts::is_zero")]
     pub resync: ResyncCounts,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reconciliation: Reconciliation,
+}
+
+/// How a table is reconciled with its topic (docs/algorithms/reconciliation.md). Only a Kafka sink sets these fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reconciliation {
+    /// The greatest effect among the events that have yet to be reconciled.
+    pub effect: RowEffect,
+    /// Whether it runs whatever the table's size, because an operator or the initial copy needs it.
+    pub is_requested: bool,
+    /// Whether the topic never got the table's earlier rows, so that missing rows stay unpublished.
+    pub is_partial: bool,
+    /// Whether the job has given it up, so that the topic may differ until `peer resync`.
+    pub is_stale: bool,
+    /// Whether the source must send no chunks for now.
+    pub is_deferred: bool,
+}
+
+/// What an event may have done to a table without logging rows. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowEffect {
+    /// Rows have other values outside their keys.
+    Values,
+    /// Rows have come or gone.
+    #[default]
+    Rows,
+    /// Every row has another record key or partition.
+    Keys,
 }
 
 impl CopyRow {
@@ -115,6 +147,7 @@ impl CopyRow {
             since: TransactionSet::default(),
             old_rows: ExistingRowsAction::None,
             resync: ResyncCounts::default(),
+            reconciliation: Reconciliation::default(),
         }
     }
 
@@ -126,6 +159,11 @@ impl CopyRow {
     /// Whether the table's last or current copy is a resynchronization in place.
     pub fn is_compared(&self) -> bool {
         self.old_rows == ExistingRowsAction::Compared
+    }
+
+    /// Whether the table's topic may differ from it, because its reconciliation has not ended.
+    pub fn is_reconciling(&self) -> bool {
+        self.old_rows == ExistingRowsAction::Published && !self.is_done
     }
 
     /// Whether the target table may have stale rows, because its resynchronization has not ended.
@@ -147,8 +185,8 @@ pub enum ExistingRowsAction {
     Dropped,
     /// The old rows are compared with the source's, and only differences are written (docs/algorithms/resync.md).
     Compared,
-    /// Consumers have already received the rows, and a chunk cannot retract them. The source therefore sends every change,
-    /// including changes to rows that have not been recopied yet.
+    /// The old rows are in a topic. The source sends all rows, and the sink publishes those that differ
+    /// (docs/algorithms/reconciliation.md).
     Published,
 }
 

@@ -181,6 +181,15 @@ pub struct ColumnDifference {
 }
 
 impl TableResult {
+    pub fn count(&mut self, kind: DifferenceKind, rows: u64) {
+        self.differences += rows;
+        match kind {
+            DifferenceKind::Missing => self.missing += rows,
+            DifferenceKind::Extra => self.extra += rows,
+            DifferenceKind::Different => {}
+        }
+    }
+
     /// Whether the comparison read everything that it set out to read.
     pub fn is_complete(&self) -> bool {
         self.is_done && self.left_out.is_none() && self.failure.is_none() && self.unsettled == 0
@@ -222,12 +231,7 @@ impl VerifyReport {
     /// Counts a table's differing rows, and lists them if there is room.
     pub fn add(&mut self, table: usize, mut difference: ListedDifference) {
         let result = &mut self.tables[table];
-        result.differences += difference.rows;
-        match difference.kind {
-            DifferenceKind::Missing => result.missing += difference.rows,
-            DifferenceKind::Extra => result.extra += difference.rows,
-            DifferenceKind::Different => {}
-        }
+        result.count(difference.kind, difference.rows);
         if result.named.len() >= NAMED {
             difference.values = None;
         }

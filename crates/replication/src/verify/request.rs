@@ -10,6 +10,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::job::kafka::RecordSpec;
 use crate::stream::transaction_set::TransactionSet;
 use crate::verify::outline::TableOutline;
 
@@ -51,6 +52,16 @@ pub enum RowsRequest {
     Keys(Vec<Key>),
     /// The contents of the rows with these keys, at most [`KEYS_MAX`]. Refused if they are too large for one answer.
     Contents(Vec<Key>),
+    /// For a Kafka job: the record of each row in the next range, in [`RowDigest::digest`]. `ranges` has the end of that range.
+    RecordDigests {
+        /// The range begins after this key. `None` if it begins with the first row.
+        low: Option<Key>,
+        records: Box<RecordSpec>,
+        /// The seed of all hashes.
+        salt: u64,
+    },
+    /// Like `Contents`, with all the columns that a record has, and with the key of each row in `rows`.
+    RecordContents(Vec<Key>),
     /// For a keyless table: one of the rows with this digest, and the number of such rows.
     Alike(String),
     /// For a keyless table: requests the digests of 4096 buckets. Each row is assigned to a bucket by its own digest, and a

@@ -1,11 +1,10 @@
 //! Debezium's row change records: the key, the envelope with `before` and `after`, headers and tombstones.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use peer_replication::job::kafka::{ContextHeaders, DebeziumSpec, DebeziumVersion, RecordSpec};
 use peer_schema::row::ValueError;
 
+use crate::format::column::RecordColumn;
 use crate::format::debezium::control_topic::{HeartbeatTopic, TransactionTopic};
 use crate::format::debezium::field::DebeziumField;
 use crate::format::debezium::schema_change::SchemaChangeTopic;
@@ -13,7 +12,9 @@ use crate::format::debezium::source_block::{EventSubject, SourceBlock, write_pre
 use crate::format::debezium::table::DebeziumTable;
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::format::error::FormatError;
+use crate::format::form::ColumnForm;
 use crate::format::json_writer::{JsonWriter, ToJson};
+use crate::format::loss::Loss;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource};
 use crate::format::table::{RawValues, RecordTable};
 use crate::format::topic_list::TopicList;
@@ -179,28 +180,34 @@ impl Envelope for DebeziumEnvelope {
         Ok(headers)
     }
 
-    fn splits_key_changes(&self) -> bool {
-        true
+    fn loss(&self, column: &RecordColumn, raw: &[u8], is_in_key: bool) -> Option<Loss> {
+        DebeziumField::new(column, &self.spec).loss(raw, is_in_key)
+    }
+
+    fn column_form(&self, column: &RecordColumn) -> ColumnForm {
+        DebeziumField::new(column, &self.spec).form()
+    }
+
+    fn has_table_in_key(&self) -> bool {
+        self.spec.schemas
+    }
+
+    fn key_schema(&self, table: &RecordTable) -> JsonWriter {
+        self.tables[table.index()].key.object(|_| {})
     }
 
     fn warnings(&self, tables: &[RecordTable]) -> Vec<FormatWarning> {
         let mut warnings = Vec::new();
-        let mut first_in_topic = BTreeMap::new();
         for table in tables {
-            let mut warn =
-                |what, setting| warnings.push((table.name().clone(), what, format!("set `{setting}` in [sink.debezium]")));
             for column in table.columns() {
-                if let Some((what, setting)) = DebeziumField::new(column, &self.spec).warning() {
-                    warn(format!("column `{}` {what}", column.name()), setting);
+                if let Some(loss) = DebeziumField::new(column, &self.spec).time_loss() {
+                    let what = format!("column `{}` loses {loss}", column.name());
+                    warnings.push((
+                        table.name().clone(),
+                        what,
+                        "set `time = \"string\"` in [sink.debezium]".to_owned(),
+                    ));
                 }
-            }
-            let first = *first_in_topic.entry(table.topic()).or_insert(table.name());
-            if first != table.name() && !self.spec.schemas {
-                let what = format!(
-                    "the table shares a topic with {first}, and record keys do not include the table name, so compaction would \
-                     mix the rows of the two tables"
-                );
-                warn(what, "schemas = true");
             }
         }
         warnings
@@ -232,7 +239,7 @@ fn subject(table: &RecordTable, place: Option<ChunkPosition>) -> EventSubject<'_
     }
 }
 
-fn context_headers(spec: &RecordSpec) -> RecordHeaders {
+pub(crate) fn context_headers(spec: &RecordSpec) -> RecordHeaders {
     let all = [
         ("__debezium.context.connectorLogicalName", spec.topic_prefix.as_str()),
         ("__debezium.context.taskId", "0"),

@@ -2,7 +2,7 @@
 //! (docs/reference/kafka-formats.md#types).
 
 use data_encoding::{BASE64, BASE64URL, HEXLOWER};
-use peer_replication::job::kafka::{BinaryMode, DebeziumSpec, DebeziumVersion, DecimalMode, TimeMode, UnsignedMode};
+use peer_replication::job::kafka::{BinaryMode, DebeziumSpec, DebeziumVersion, DecimalMode, TimeMode, UnsignedMode, ValueModes};
 use peer_schema::row::ValueError;
 use peer_schema::table::ColumnKind;
 
@@ -10,8 +10,10 @@ use crate::format::column::{Datum, RecordColumn, vector_elements};
 use crate::format::debezium::connect_schema::ConnectSchema;
 use crate::format::debezium::time_mode;
 use crate::format::declaration::ColumnDeclaration;
+use crate::format::form::{ColumnForm, Unit};
 use crate::format::geometry::Geometry;
 use crate::format::json_writer::{JsonWriter, compact};
+use crate::format::loss::Loss;
 use crate::format::temporal::{TemporalKind, TemporalValue};
 
 /// The digits of the largest BIGINT UNSIGNED.
@@ -22,11 +24,16 @@ const BIGINT_DIGITS: u8 = 20;
 pub(super) struct DebeziumField<'a> {
     column: &'a RecordColumn,
     spec: &'a DebeziumSpec,
+    modes: ValueModes,
 }
 
 impl<'a> DebeziumField<'a> {
     pub(crate) fn new(column: &'a RecordColumn, spec: &'a DebeziumSpec) -> Self {
-        Self { column, spec }
+        Self {
+            column,
+            spec,
+            modes: spec.modes(),
+        }
     }
 
     pub(crate) fn schema(self, has_source_type: bool) -> ConnectSchema {
@@ -52,7 +59,7 @@ impl<'a> DebeziumField<'a> {
     pub(crate) fn default(self) -> Option<JsonWriter> {
         let datum = self.column.default()?;
         // Kafka Connect cannot read a schema in which a struct has a default.
-        if matches!(datum, Datum::Temporal(..)) && self.spec.time == TimeMode::Structured {
+        if matches!(datum, Datum::Temporal(..)) && self.modes.time == TimeMode::Structured {
             return None;
         }
         let mut json = JsonWriter::default();
@@ -65,8 +72,9 @@ impl<'a> DebeziumField<'a> {
             Datum::Int(number) if self.is_boolean() => json.value(number != 0),
             Datum::Int(number) => json.value(number),
             Datum::UInt(number) if self.is_precise_bigint() => write_unscaled(itoa::Buffer::new().format(number), json),
-            Datum::UInt(number) => json.value(number.cast_signed()),
-            Datum::Decimal(text) => match self.spec.decimal {
+            Datum::UInt(number) if self.modes.unsigned == UnsignedMode::Long => json.value(number.cast_signed()),
+            Datum::UInt(number) => json.value(number),
+            Datum::Decimal(text) => match self.modes.decimal {
                 DecimalMode::Precise => write_unscaled(&text, json),
                 DecimalMode::String => json.value(text),
                 DecimalMode::Double => json.value(text.parse::<f64>().ok()),
@@ -96,31 +104,84 @@ impl<'a> DebeziumField<'a> {
     /// Describes the values of this column that the `time` mode cannot represent; `None` if it is lossless.
     pub(crate) fn time_loss(self) -> Option<&'static str> {
         let (kind, digits) = TemporalKind::of(self.column.kind())?;
-        time_mode::loss(self.spec.time, kind, digits)
+        time_mode::loss(self.modes.time, kind, digits)
     }
 
-    /// Returns a description of how the job's type settings distort this column's values, and the setting that would avoid
-    /// it. Returns `None` if the values are exact.
-    pub(crate) fn warning(self) -> Option<(String, &'static str)> {
-        match self.column.kind() {
-            kind if *kind == ColumnKind::BIGINT_UNSIGNED && !self.is_precise_bigint() => Some((
-                "is BIGINT UNSIGNED: values of 2^63 and above are written as negative numbers".into(),
-                "unsigned = \"precise\"",
-            )),
-            ColumnKind::Decimal { precision, .. }
-                if self.spec.decimal == DecimalMode::Double && u32::from(*precision) > f64::DIGITS =>
-            {
-                Some(("has more digits than a double can hold".into(), "decimal = \"string\""))
+    /// Returns how the job's settings distort a value; `None` if they do not, or if an option asks for that outside a key.
+    pub(crate) fn loss(self, raw: &[u8], is_in_key: bool) -> Option<Loss> {
+        let ValueModes { decimal, unsigned, time } = self.modes;
+        let kind = self.column.kind();
+        let is_at_risk = match kind {
+            ColumnKind::Int { .. } if *kind == ColumnKind::BIGINT_UNSIGNED => unsigned == UnsignedMode::Long,
+            ColumnKind::Int { .. } => is_in_key && self.is_boolean(),
+            ColumnKind::Decimal { .. } => decimal == DecimalMode::Double,
+            ColumnKind::Date | ColumnKind::DateTime { .. } | ColumnKind::Timestamp { .. } => {
+                !matches!(time, TimeMode::String | TimeMode::Structured) && (is_in_key || !self.spec.lossy_times)
             }
-            _ => Some((format!("loses {}", self.time_loss()?), "time = \"microseconds\"")),
+            _ => false,
+        };
+        if !is_at_risk {
+            return None;
+        }
+        match self.column.decode(raw).ok()? {
+            Datum::UInt(number) if i64::try_from(number).is_err() => Some(Loss::LargeUnsigned),
+            Datum::Int(number) if !matches!(number, 0 | 1) => Some(Loss::NotBoolean),
+            Datum::Decimal(text) if !fits_double(&text) => Some(Loss::DecimalDigits),
+            Datum::Temporal(value, _) if value.since_epoch_us().is_none() => Some(Loss::InvalidDate),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn form(self) -> ColumnForm {
+        let ValueModes { decimal, unsigned, time } = self.modes;
+        let mut options = "";
+        let (mode, unit) = match (self.column.kind(), TemporalKind::of(self.column.kind())) {
+            (_, Some((TemporalKind::Timestamp, _))) if time != TimeMode::Structured => {
+                options = time.as_str();
+                ("", None)
+            }
+            (_, Some((kind, digits))) => {
+                let unit = time_mode::unit(time, kind, digits);
+                (unit.unwrap_or(time.as_str()), unit.map(Unit::Number))
+            }
+            _ if self.is_boolean() => ("boolean", None),
+            _ if self.is_precise_bigint() => ("unscaled", Some(Unit::Unscaled(0))),
+            (kind @ ColumnKind::Int { .. }, _) => {
+                if *kind == ColumnKind::BIGINT_UNSIGNED {
+                    options = unsigned.as_str();
+                }
+                ("", Some(Unit::Number("itself")))
+            }
+            (ColumnKind::Decimal { scale, .. }, _) => (
+                decimal.as_str(),
+                (decimal == DecimalMode::Precise).then_some(Unit::Unscaled(*scale)),
+            ),
+            (ColumnKind::Binary { .. } | ColumnKind::VarBinary { .. } | ColumnKind::Blob { .. }, _) => {
+                (self.spec.binary.as_str(), None)
+            }
+            (ColumnKind::Float, _) if self.has_scale() => ("double", None),
+            (ColumnKind::Geometry, _) if self.is_point() => ("point", None),
+            _ => ("", None),
+        };
+        let mut form = self.column.form().written_as(mode);
+        if let Some(null) = self
+            .default()
+            .filter(|_| self.spec.null_as_default && self.column.is_nullable())
+        {
+            form = form.written_as(&String::from_utf8_lossy(null.as_bytes()));
+        }
+        ColumnForm {
+            options: options.to_owned(),
+            unit: unit.filter(|_| !self.spec.schemas),
+            ..form
         }
     }
 
     fn type_schema(self) -> ConnectSchema {
-        let time = |kind, digits| time_mode::schema(self.spec.time, kind, digits);
+        let time = |kind, digits| time_mode::schema(self.modes.time, kind, digits);
         match *self.column.kind() {
             ColumnKind::Int { bytes, unsigned } => self.integer_schema(bytes, unsigned),
-            ColumnKind::Decimal { precision, scale } => match self.spec.decimal {
+            ColumnKind::Decimal { precision, scale } => match self.modes.decimal {
                 DecimalMode::Precise => decimal_schema(precision, scale),
                 DecimalMode::String => ConnectSchema::new("string"),
                 DecimalMode::Double => ConnectSchema::new("double"),
@@ -151,7 +212,8 @@ impl<'a> DebeziumField<'a> {
 
     fn integer_schema(self, bytes: u8, unsigned: bool) -> ConnectSchema {
         ConnectSchema::new(match bytes + u8::from(unsigned) {
-            _ if self.is_precise_bigint() => return decimal_schema(BIGINT_DIGITS, 0),
+            // Kafka Connect also reads a decimal from a JSON number.
+            9 if self.modes.unsigned != UnsignedMode::Long => return decimal_schema(BIGINT_DIGITS, 0),
             _ if self.is_boolean() => "boolean",
             1 if self.spec.compat == DebeziumVersion::V3_7 => "int8",
             1 | 2 => "int16",
@@ -199,7 +261,7 @@ impl<'a> DebeziumField<'a> {
     /// Writes a date or time. A value that the `time` mode cannot represent is treated as NULL, or as the Unix epoch if the
     /// column is `NOT NULL`.
     fn write_temporal(self, value: TemporalValue, digits: u8, json: &mut JsonWriter) -> bool {
-        let mut write = |value, digits| time_mode::write(self.spec.time, value, digits, json).is_some();
+        let mut write = |value, digits| time_mode::write(self.modes.time, value, digits, json).is_some();
         write(value, digits) || (!self.column.is_nullable() && write(TemporalValue::epoch(value.kind), 0))
     }
 
@@ -208,7 +270,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     fn is_precise_bigint(self) -> bool {
-        self.spec.unsigned == UnsignedMode::Precise && *self.column.kind() == ColumnKind::BIGINT_UNSIGNED
+        self.modes.unsigned == UnsignedMode::Precise && *self.column.kind() == ColumnKind::BIGINT_UNSIGNED
     }
 
     fn has_scale(self) -> bool {
@@ -238,6 +300,14 @@ fn decimal_schema(precision: u8, scale: u8) -> ConnectSchema {
 fn labels_schema(name: &str, labels: &[String]) -> ConnectSchema {
     let escaped: Vec<String> = labels.iter().map(|label| label.replace(',', "\\,")).collect();
     ConnectSchema::logical("string", name).parameter("allowed", Some(escaped.join(",")))
+}
+
+/// Whether the nearest double is printed as the same number.
+fn fits_double(decimal: &str) -> bool {
+    let digits = |text: &str| text.replace(['-', '.'], "").trim_matches('0').to_owned();
+    decimal
+        .parse::<f64>()
+        .is_ok_and(|number| digits(&number.to_string()) == digits(decimal))
 }
 
 /// Writes a decimal's unscaled value as minimal two's complement bytes, like Java's `BigInteger.toByteArray`.

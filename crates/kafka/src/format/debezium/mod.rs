@@ -9,5 +9,5 @@ pub(super) mod envelope;
 mod field;
 mod schema_change;
 mod source_block;
-mod table;
+pub(super) mod table;
 mod time_mode;

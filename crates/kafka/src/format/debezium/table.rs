@@ -115,7 +115,7 @@ fn schema_name(table: &RecordTable, spec: &RecordSpec, suffix: &str) -> String {
     parts.map(|part| adjusted(part, &spec.debezium)).collect::<Vec<_>>().join(".")
 }
 
-fn adjusted(name: &str, options: &DebeziumSpec) -> String {
+pub(crate) fn adjusted(name: &str, options: &DebeziumSpec) -> String {
     if options.names == NameAdjustment::None {
         return name.to_owned();
     }

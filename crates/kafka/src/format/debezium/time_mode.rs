@@ -22,6 +22,7 @@ pub(super) fn schema(mode: TimeMode, kind: TemporalKind, digits: u8) -> ConnectS
     let connect = |kind, name| ConnectSchema::logical(kind, format!("org.apache.kafka.connect.data.{name}"));
     match (mode, kind) {
         (TimeMode::Structured, _) => structured_schema(kind),
+        (TimeMode::String, _) => ConnectSchema::new("string"),
         (_, Timestamp) => logical("string", "ZonedTimestamp"),
         (TimeMode::Connect, Date) => connect("int32", "Date"),
         (TimeMode::Connect, Time) => connect("int32", "Time"),
@@ -38,10 +39,24 @@ pub(super) fn schema(mode: TimeMode, kind: TemporalKind, digits: u8) -> ConnectS
     }
 }
 
+/// Returns what a column's numbers count; `None` if its values are not numbers.
+pub(super) fn unit(mode: TimeMode, kind: TemporalKind, digits: u8) -> Option<&'static str> {
+    Some(match (mode, kind) {
+        (TimeMode::String | TimeMode::IsoString | TimeMode::Structured, _) | (_, Timestamp) => return None,
+        (_, Date) => "days",
+        (TimeMode::Nanoseconds, _) => "nanoseconds",
+        (TimeMode::Connect, _) => "milliseconds",
+        (TimeMode::Adaptive, DateTime) if digits <= 3 => "milliseconds",
+        (TimeMode::Adaptive | TimeMode::Microseconds, _) => "microseconds",
+    })
+}
+
 /// Writes a value. Returns `None` without writing anything if the mode cannot represent the value.
 pub(super) fn write(mode: TimeMode, value: TemporalValue, digits: u8, json: &mut JsonWriter) -> Option<&mut JsonWriter> {
-    if mode == TimeMode::Structured {
-        return Some(write_structured(value, digits, json));
+    match mode {
+        TimeMode::Structured => return Some(write_structured(value, digits, json)),
+        TimeMode::String => return Some(value.write_text(digits, json)),
+        _ => {}
     }
     let micros = value.since_epoch_us()?;
     Some(match (mode, value.kind) {

@@ -126,6 +126,7 @@ pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
                     rows,
                     rows_estimate,
                     resync: ResyncCounts { written, deleted, left },
+                    reconciliation: Default::default(),
                     is_done: is_copied(&state),
                     lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
                     since: TransactionSet::parse(&since)

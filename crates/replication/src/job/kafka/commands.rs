@@ -7,10 +7,16 @@ use std::collections::BTreeMap;
 use crate::job::database::address;
 use crate::job::kafka::sink::KafkaSink;
 
-pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
+pub fn create_topic(
+    sink: &KafkaSink,
+    name: &str,
+    partitions: Option<u32>,
+    replicas: u16,
+    config: &BTreeMap<String, String>,
+) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];
     words.extend(partitions.map(|count| format!("--partitions {count}")));
-    words.extend(sink.topics.replication.map(|count| format!("--replication-factor {count}")));
+    words.push(format!("--replication-factor {replicas}"));
     words.extend(
         config
             .iter()

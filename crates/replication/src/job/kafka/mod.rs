@@ -8,5 +8,5 @@ pub mod topic;
 pub use sink::{KafkaSink, LargeTransactionPolicy, MESSAGE_BYTES_DEFAULT, RecordCompression, SaslMechanism, TopicSettings};
 pub use spec::{
     BinaryMode, CanalSpec, ColumnLists, ContextHeaders, DebeziumSpec, DebeziumVersion, DecimalMode, EnumMode, MaxwellSpec,
-    NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ZeroDates,
+    NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ValueModes, ZeroDates,
 };

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use crate::ddl::DdlPolicy;
 use crate::job::database::DatabaseSpec;
 use crate::job::kafka::spec::RecordSpec;
 use crate::serialization::choice::choice;
@@ -53,6 +54,23 @@ pub struct KafkaSink {
     /// The compression of record batches.
     #[serde(default)]
     pub compression: RecordCompression,
+    /// How schema changes are handled: either one action for all kinds of change, or an inline table with an action for each
+    /// kind. A skipped `TRUNCATE` or `DROP` deletes no keys. `ALTER TABLE` cannot be skipped.
+    #[schemars(extend("examples" = [{ "drop-table": "pause" }]))]
+    #[schemars(extend("x-format" = TextFormat::RenameAction))]
+    #[schemars(extend("x-see" = "../guides/kafka.md"))]
+    #[serde(default)]
+    pub on_ddl: DdlPolicy,
+    /// The largest table, in rows, that the job reconciles with its topic after a schema change. A larger one is marked as stale
+    /// until `peer resync`.
+    #[schemars(range(max = 1_000_000_000_000_u64), example = 50_000_000, extend("x-see" = "../guides/kafka.md"))]
+    #[serde(default = "default_auto_resync_rows")]
+    pub auto_resync_rows: u64,
+    /// The topics whose consumers may miss deletes. `peer resume --accept-missing-deletes` adds one, and `"*"` stands for
+    /// all. The job remembers a topic even if you remove it here.
+    #[schemars(extend("examples" = [["orders.shop.events"]], "x-see" = "../guides/kafka.md"))]
+    #[serde(default)]
+    pub missing_deletes: Vec<String>,
     #[serde(flatten)]
     pub records: RecordSpec,
     /// How missing topics are created.
@@ -67,6 +85,11 @@ pub struct KafkaSink {
 /// As in Kafka's own clients.
 fn default_transaction_timeout_ms() -> u64 {
     MINUTE
+}
+
+/// A table of this size takes minutes to reconcile, and under 1 GiB of disk.
+fn default_auto_resync_rows() -> u64 {
+    10_000_000
 }
 
 impl KafkaSink {
@@ -89,6 +112,10 @@ impl KafkaSink {
         configured
             .and_then(|bytes| bytes.parse().ok())
             .unwrap_or(MESSAGE_BYTES_DEFAULT)
+    }
+
+    pub fn lists_missing_deletes(&self, topic: &str) -> bool {
+        self.missing_deletes.iter().any(|listed| listed == topic || listed == "*")
     }
 
     pub fn transaction_timeout(&self) -> Duration {
@@ -143,9 +170,10 @@ pub struct TopicSettings {
     #[schemars(range(min = 1, max = 10_000), example = 6, extend("x-default" = "the broker's"))]
     pub partitions: Option<u32>,
     /// The replication factor of a new topic. With three or more replicas, the job also sets `min.insync.replicas=2`.
-    #[schemars(range(min = 1, max = 100), example = 3, extend("x-default" = "the broker's"))]
+    #[schemars(range(min = 1, max = 100), example = 3, extend("x-default" = "3, or the number of brokers"))]
     pub replication: Option<u16>,
-    /// Kafka settings for the topics that hold rows.
-    #[schemars(extend("examples" = [{ "cleanup.policy": "compact" }]))]
+    /// Kafka settings for the topics that hold rows. Unless they include `cleanup.policy` or a retention, a topic whose records
+    /// have keys is compacted.
+    #[schemars(extend("examples" = [{ "cleanup.policy": "delete" }]))]
     pub config: BTreeMap<String, String>,
 }

@@ -35,13 +35,13 @@ pub struct RecordSpec {
     /// Whether the record's key or the table's name selects the partition.
     #[serde(default)]
     pub partition: Partitioning,
-    /// The columns that select the partition for a table. If you change this setting, new records of a row may go to a different
-    /// partition than its earlier records.
+    /// The columns that select the partition for a table. If you change this setting, the table's records are deleted and
+    /// published again.
     #[schemars(extend("examples" = [{ "shop.items": ["order_id"] }], "x-type" = "table of column lists, by `\"schema.table\"`"))]
     #[serde(default)]
     pub partition_columns: ColumnLists,
-    /// The columns of the record key for a table; Debezium's `message.key.columns`. If you change this setting, new records of a
-    /// row have a different key than its earlier records.
+    /// The columns of the record key for a table; Debezium's `message.key.columns`. They must include a unique key. If you change
+    /// this setting, the table's records are deleted and published again.
     #[schemars(extend("examples" = [{ "shop.orders": ["customer_id", "id"] }]))]
     #[schemars(extend("x-type" = "table of column lists, by `\"schema.table\"`"))]
     #[schemars(extend("x-default" = "the table's key"))]
@@ -159,13 +159,16 @@ pub struct DebeziumSpec {
     pub names: NameAdjustment,
     /// How DECIMAL is written; `decimal.handling.mode`. `precise` is the unscaled number in base64, and its scale is only in the
     /// schema.
-    pub decimal: DecimalMode,
-    /// How BIGINT UNSIGNED is written; `bigint.unsigned.handling.mode`. With `long`, values of 2^63 and above become negative.
-    pub unsigned: UnsignedMode,
+    #[schemars(extend("x-default" = "`\"string\"`; with `schemas` or `compat`, `\"precise\"`"))]
+    pub decimal: Option<DecimalMode>,
+    /// How BIGINT UNSIGNED is written; `bigint.unsigned.handling.mode`. `long` cannot hold values of 2^63 and above.
+    #[schemars(extend("x-default" = "`\"number\"`; with `schemas` or `compat`, `\"long\"`"))]
+    pub unsigned: Option<UnsignedMode>,
     /// How BINARY, VARBINARY and BLOB are written; `binary.handling.mode`.
     pub binary: BinaryMode,
-    /// How temporal types are written; `time.precision.mode`.
-    pub time: TimeMode,
+    /// How temporal types are written; `time.precision.mode`. Only `string` and `structured` can hold a zero date.
+    #[schemars(extend("x-default" = "`\"string\"`; with `schemas` or `compat`, `\"adaptive\"`"))]
+    pub time: Option<TimeMode>,
     /// Writes TINYINT(1) as a boolean. Every value except 0 is `true`.
     pub tinyint1_as_bool: bool,
     /// Writes NULL as the column's default value, as Debezium does.
@@ -173,6 +176,43 @@ pub struct DebeziumSpec {
     /// Accepts a table even if the `time` mode cannot represent every value of the table's columns. Debezium also accepts such
     /// tables.
     pub lossy_times: bool,
+}
+
+/// The options of [`DebeziumSpec`] whose defaults a job keeps for life. `default()` is Debezium's own choice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueModes {
+    pub decimal: DecimalMode,
+    pub unsigned: UnsignedMode,
+    pub time: TimeMode,
+}
+
+impl DebeziumSpec {
+    /// Returns the modes that are set, and for the others the defaults of a new job. A record without a schema must be decodable
+    /// by itself, unless the job imitates a release of Debezium.
+    pub fn modes(&self) -> ValueModes {
+        if self.schemas || self.compat != DebeziumVersion::default() {
+            return self.modes_or(ValueModes::default());
+        }
+        self.modes_or(ValueModes {
+            decimal: DecimalMode::String,
+            unsigned: UnsignedMode::Number,
+            time: TimeMode::String,
+        })
+    }
+
+    /// Gives each mode that is not set the value with which the job has written so far.
+    pub fn keep_modes(&mut self, recorded: ValueModes) {
+        let modes = self.modes_or(recorded);
+        (self.decimal, self.unsigned, self.time) = (Some(modes.decimal), Some(modes.unsigned), Some(modes.time));
+    }
+
+    fn modes_or(&self, defaults: ValueModes) -> ValueModes {
+        ValueModes {
+            decimal: self.decimal.unwrap_or(defaults.decimal),
+            unsigned: self.unsigned.unwrap_or(defaults.unsigned),
+            time: self.time.unwrap_or(defaults.time),
+        }
+    }
 }
 
 /// Options of `format = "canal-json"`.
@@ -285,11 +325,13 @@ choice! {
 
 choice! {
     pub enum UnsignedMode {
-        /// Write a signed 64-bit integer, so that values of 2^63 and above wrap around to negative.
+        /// Write a signed 64-bit integer.
         #[default]
         Long = "long",
         /// Write a decimal, encoded as bytes.
         Precise = "precise",
+        /// Write a JSON number of up to 20 digits.
+        Number = "number",
     }
 }
 
@@ -317,6 +359,8 @@ choice! {
         Nanoseconds = "nanoseconds",
         /// As a struct with one field for each date or time component.
         Structured = "structured",
+        /// As text in the layout of ISO 8601, including zero dates and times beyond a day.
+        String = "string",
     }
 }
 

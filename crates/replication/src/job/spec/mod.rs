@@ -450,6 +450,13 @@ impl SinkSpec {
         }
     }
 
+    pub fn on_ddl_mut(&mut self) -> &mut DdlPolicy {
+        match self {
+            Self::Mysql(sink) => &mut sink.on_ddl,
+            Self::Kafka(sink) => &mut sink.on_ddl,
+        }
+    }
+
     /// Returns the MySQL-specific settings; `None` if the target is not MySQL.
     pub fn as_mysql(&self) -> Option<&MysqlSink> {
         match self {

@@ -47,7 +47,7 @@ pub(super) struct ScopeKeys {
 #[schemars(rename = "filter", title = "`[filter]`", extend("x-see" = "../guides/tables.md"))]
 #[serde(default)]
 struct FilterTable {
-    /// The kinds to skip. A `ddl` kind is equivalent to `skip` in `on_ddl`, and requires a MySQL target. Changing the `dml` kinds
+    /// The kinds to skip. A `ddl` kind is equivalent to `skip` in `on_ddl`. Changing the `dml` kinds
     /// resynchronizes every table; changing the `ddl` kinds only restarts the tasks.
     #[schemars(schema_with = "skipped_kinds_schema")]
     #[schemars(extend("examples" = [["dml.delete", "ddl.drop-table"]], "x-format" = TextFormat::SkippedKind))]

@@ -29,6 +29,10 @@ pub enum StartPoint {
 }
 
 impl StartPoint {
+    pub fn has_copy(&self) -> bool {
+        matches!(self, Self::Snapshot | Self::SnapshotOnly)
+    }
+
     /// Whether the job names its position, which may lie in the past.
     pub fn is_explicit(&self) -> bool {
         matches!(self, Self::Gtid(_) | Self::File(_) | Self::Time(_))

@@ -2,37 +2,35 @@
 //!
 //! `target` creates one applier per stream. Records are sent as they arrive, so memory use does not depend on transaction size.
 //! One Kafka transaction holds a group of whole source transactions, part of a large one, a chunk of the copy, or a schema
-//! change.
+//! change. `tables` handles the items that change the job's tables, and `reconciliation` repairs their topics.
+
+mod reconciliation;
+mod tables;
 
 use std::time::Duration;
 
 use peer_flow::sink::{ApplyJob, Committed, ItemReceiver, ReceivedItem, SinkReporter, StreamEnd};
 use peer_flow::timer::ticker;
 use peer_replication::apply::ChangeTally;
-use peer_replication::contract::{Reaction, TableEvent};
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::LargeTransaction;
-use peer_replication::job::backlog::UpdateGap;
 use peer_replication::job::kafka::{KafkaSink, LargeTransactionPolicy};
 use peer_replication::stream::{
-    BinlogPosition, Chunk, CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Fingerprint, Item, Progress, ScopeChange,
-    TransactionId, TransactionSet, TxnPart,
+    BinlogPosition, Chunk, CopyRow, Fingerprint, Item, Progress, TransactionId, TransactionSet, TxnPart,
 };
 use peer_replication::text::format_time;
-use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableKind, TableSchema};
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::client::cluster::KafkaClient;
 use crate::error::KafkaError;
-use crate::format::record::{ChunkPosition, RecordSource, SchemaEvent};
+use crate::format::record::{ChunkPosition, RecordSource};
 use crate::meta_topic::now_us;
 use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
+use crate::round::{Round, RoundEvent};
 use crate::state::split::ChangeCounts;
-use crate::state::table_changes::{affected_tables, after_ddl, after_scope_change, changes_keys, decide};
 
 /// Minimum interval between the starts of two commits, unless the group is full. It limits the load on the brokers (a guess).
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
@@ -52,6 +50,7 @@ pub(crate) struct KafkaApplier<'a> {
     client: Option<&'a KafkaClient>,
     sink: &'a KafkaSink,
     owner: &'a mut FencedWriter,
+    round: &'a mut Option<Round>,
     job: &'a ApplyJob,
     report: &'a SinkReporter,
     publisher: Publisher<'a>,
@@ -65,6 +64,11 @@ pub(crate) struct KafkaApplier<'a> {
     commit_began_at: Instant,
     committed_at: Instant,
     heartbeat_at: Instant,
+    topics_checked_at: Instant,
+    /// Whether the meta topic may lag behind the job's definition, or have tables that wait for a round.
+    needs_review: bool,
+    /// Whether the source task must subscribe again, because the tables or their copies have changed.
+    is_outdated: bool,
 }
 
 /// The items received since the last commit.
@@ -102,22 +106,30 @@ impl<'a> KafkaApplier<'a> {
         client: Option<&'a KafkaClient>,
         sink: &'a KafkaSink,
         owner: &'a mut FencedWriter,
+        round: &'a mut Option<Round>,
         job: &'a ApplyJob,
         report: &'a SinkReporter,
     ) -> Result<Self, KafkaError> {
-        report.meter().scope(owner.progress().scope.as_deref());
-        report.meter().set_tables(&owner.progress().tables, |_| TableKind::Topic);
-        let written = owner.partitions();
-        let (publisher, deferred_error) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
+        let accepted = &job.spec.accept;
+        let mut written = tables::written_topics(owner, &job.spec);
+        let (publisher, deferred_error) = match Publisher::open(client, sink, &owner.progress().tables, &written, accepted).await
+        {
             Ok(publisher) => (publisher, None),
-            Err(error) => (Publisher::open(client, sink, &[], &written).await?, Some(error)),
+            Err(error) => {
+                // A request to resynchronize the job must still get through.
+                written
+                    .values_mut()
+                    .for_each(|topic| (topic.id, topic.partitions) = (None, None));
+                (Publisher::open(client, sink, &[], &written, accepted).await?, Some(error))
+            }
         };
-        Ok(Self {
+        let applier = Self {
             publisher,
             deferred_error,
             client,
             sink,
             owner,
+            round,
             job,
             report,
             first_tables: Vec::new(),
@@ -126,7 +138,12 @@ impl<'a> KafkaApplier<'a> {
             commit_began_at: Instant::now(),
             committed_at: Instant::now(),
             heartbeat_at: Instant::now(),
-        })
+            topics_checked_at: Instant::now(),
+            needs_review: true,
+            is_outdated: false,
+        };
+        applier.report_tables();
+        Ok(applier)
     }
 
     /// Applies items until the stream ends or `stop` fires, and leaves no transaction open. Returns `None` if the job ended after
@@ -138,6 +155,9 @@ impl<'a> KafkaApplier<'a> {
     ) -> Result<Option<StreamEnd>, KafkaError> {
         let mut ticks = ticker(TICK);
         let end = loop {
+            if self.is_outdated {
+                break StreamEnd::SchemaChanged;
+            }
             if self.job.ends_with_copy(self.owner.progress()) && self.owner.progress().is_copied() {
                 return Ok(None);
             }
@@ -149,15 +169,12 @@ impl<'a> KafkaApplier<'a> {
                 arrived = items.recv() => {
                     let Some(arrived) = arrived else { break StreamEnd::Drained };
                     let ReceivedItem { item, credit } = arrived.into_item();
-                    let ends_stream = matches!(item, Item::Ddl(_) | Item::Scope(_));
                     self.apply(item).await?;
                     if credit > 0 {
                         self.report.grant_credit(credit);
                     }
-                    if ends_stream {
-                        break StreamEnd::SchemaChanged;
-                    }
                 }
+                event = next_event(self.round), if self.unfinished.is_none() => Box::pin(self.advance_round(event)).await?,
                 () = sleep_until(self.commit_began_at + COMMIT_INTERVAL), if is_waiting => self.commit_group().await?,
             }
         };
@@ -318,6 +335,9 @@ impl<'a> KafkaApplier<'a> {
             Some(_) => None,
         }
         .ok_or_else(out_of_order)?;
+        if copy.is_reconciling() {
+            return self.compare_chunk(chunk, copy).await;
+        }
         let can_resume = table.key.is_some();
         self.send_rows(chunk, &copy).await?;
         (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
@@ -326,7 +346,7 @@ impl<'a> KafkaApplier<'a> {
             self.unfinished = Some(UnfinishedWork::KeylessCopy(copy));
             return Ok(());
         }
-        self.commit_copy(&copy).await
+        self.commit_copies(&[copy]).await
     }
 
     /// Revokes the committed rows of a keyless table whose copy was interrupted.
@@ -346,12 +366,14 @@ impl<'a> KafkaApplier<'a> {
         let source = RecordSource::at(&progress.position, now_us());
         self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
         self.send().await?;
-        self.commit_copy(&row).await
+        self.commit_copies(&[row]).await
     }
 
-    async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
-        self.owner.commit_copy(row).await?;
-        self.report.meter().copied(row);
+    async fn commit_copies(&mut self, rows: &[CopyRow]) -> Result<(), KafkaError> {
+        self.owner.commit_copies(rows).await?;
+        for row in rows {
+            self.report.meter().copied(row);
+        }
         self.report_commit();
         Ok(())
     }
@@ -381,164 +403,14 @@ impl<'a> KafkaApplier<'a> {
         Ok(())
     }
 
-    async fn start(&mut self, mut first: Progress, copy: &[CopyPlan]) -> Result<(), KafkaError> {
-        first.tables = std::mem::take(&mut self.first_tables);
-        let begun = |plan: &CopyPlan| {
-            Some(CopyRow::started(
-                first.tables.get(plan.table.0 as usize)?.name.clone(),
-                plan.rows_estimate,
-            ))
-        };
-        first.copy = copy
-            .iter()
-            .map(begun)
-            .collect::<Option<_>>()
-            .ok_or_else(|| KafkaError::out_of_order("a start"))?;
-        first.scope = Some(Box::new(self.job.spec.scope()));
-        self.begin_tables(first, |_| true).await
-    }
-
-    async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
-        self.close_group().await?;
-        if let Some(gap) = UpdateGap::all(change, self.owner.progress()).first() {
-            return Err(gap.error("records that consumers can get only from the binary log").into());
-        }
-        if change.restart.is_some() {
-            self.owner.abandon_split_transactions();
-        }
-        self.begin_tables(after_scope_change(self.owner.progress(), change), |table| {
-            change.affects(&table.name)
-        })
-        .await
-    }
-
-    /// Commits progress that adds new tables to the job, together with the records that describe those tables.
-    async fn begin_tables(&mut self, next: Progress, is_new: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
-        self.publisher = Publisher::open(self.client, self.sink, &next.tables, &self.owner.partitions()).await?;
-        let new = ids_of(&next.tables, &is_new);
-        let source = RecordSource::at(&next.position, now_us());
-        self.publisher
-            .encode(|encoder, out| encoder.copy_begins(&new, &source, out))?;
-        // When a keyless table is copied again, its rows do not replace the earlier records, so publish a truncate record first.
-        let is_known = |table: &TableSchema| self.owner.progress().tables.iter().any(|known| known.name == table.name);
-        for id in ids_of(&next.tables, |table| is_new(table) && table.key.is_none() && is_known(table)) {
-            self.publisher.encode(|encoder, out| encoder.revoke(id, &source, out))?;
-        }
-        self.commit_tables(next).await
-    }
-
-    /// Applies a schema change. A change that an operator skipped is not published. In that case a created table is not added to
-    /// the job, but an altered table still gets its new definition.
-    async fn change_schema(&mut self, mut ddl: Ddl) -> Result<(), KafkaError> {
-        self.close_group().await?;
-        let is_skipped = self.job.skips.contains_key(&ddl.gtid.to_string());
-        if let (Some(DdlResolution::Unknown(table)), false) = (&ddl.resolution, is_skipped) {
-            return Err(unknown_definition(&ddl.gtid, table).into());
-        }
-        if is_skipped {
-            ddl.skip_creation();
-        }
-        let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().selector())
-            .map_err(|mut faults| faults.swap_remove(0))?;
-        let mut tables = next.tables.clone();
-        let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
-        tables.extend(self.owner.progress().tables.iter().filter(is_gone).cloned());
-        // A table may be dropped and later recreated, and its topic deleted in between. Forget the topics that are no longer in
-        // use, so that their absence is not an error.
-        let mut written = self.owner.partitions();
-        if ddl.kind == DdlKind::CreateTable && self.deferred_error.is_none() {
-            let in_use = self.publisher.partitions();
-            written.retain(|topic, _| in_use.contains_key(topic));
-        }
-        self.publisher = Publisher::open(self.client, self.sink, &tables, &written).await?;
-        if !ddl.is_preparatory() {
-            self.encode_schema_change(&ddl, &next, &copied, is_skipped)?;
-        }
-        if !ddl.has_rows() {
-            self.group.gtids.add(&ddl.gtid);
-            (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
-        }
-        self.report.meter().schema_changed(&ddl);
-        self.commit_tables(next).await?;
-        info!(gtid = %ddl.gtid, "schema changed");
-        Ok(())
-    }
-
-    fn encode_schema_change(
-        &mut self,
-        ddl: &Ddl,
-        next: &Progress,
-        copied: &[TableName],
-        is_skipped: bool,
-    ) -> Result<(), KafkaError> {
-        let before = self.owner.progress();
-        let source = RecordSource::from_schema_change(ddl, now_us());
-        let concerned = affected_tables(ddl, before, next);
-        let tables: Vec<_> = concerned
-            .iter()
-            .map(|(before, after)| (before.as_ref(), after.as_ref()))
-            .collect();
-        let of_table = tables
-            .iter()
-            .find_map(|(before, after)| after.or(*before))
-            .map(|table| &table.name.schema);
-        let altered = ddl.steps.iter().find_map(|step| match step {
-            DdlStep::AlterSchema { schema, .. } => Some(schema),
-            _ => None,
-        });
-        let database = of_table.or(altered).unwrap_or(&ddl.session.default_schema);
-        let event = SchemaEvent {
-            sql: &String::from_utf8_lossy(&ddl.statement),
-            database,
-            kind: ddl.kind,
-            tables: &tables,
-        };
-        if let [(Some(before), Some(after))] = tables[..]
-            && changes_keys(before, after)
-        {
-            warn!(gtid = %ddl.gtid, table = %after.name, "the key of a table changed; new records may go to other partitions and \
-                may not replace the old records during compaction");
-        }
-        if !is_skipped {
-            self.publisher
-                .encode(|encoder, out| encoder.schema_change(&event, &source, out))?;
-        }
-        for table in copied {
-            warn!(gtid = %ddl.gtid, %table, "a table is being copied again; consumers receive no deletes for rows that the table \
-                no longer has");
-        }
-        let truncatable = |names: &[TableName]| {
-            ids_of(&next.tables, |table| {
-                names.contains(&table.name) && decide(next, table, TableEvent::Truncate) == Reaction::Apply
-            })
-        };
-        if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
-            for id in truncatable(std::slice::from_ref(table)) {
-                self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
-            }
-        }
-        for id in truncatable(copied) {
-            self.publisher.encode(|encoder, out| encoder.revoke(id, &source, out))?;
-        }
-        Ok(())
-    }
-
-    async fn commit_tables(&mut self, next: Progress) -> Result<(), KafkaError> {
-        self.send().await?;
-        self.owner.commit_tables(next, self.publisher.partitions()).await?;
-        let meter = self.report.meter();
-        let progress = self.owner.progress();
-        meter.started(progress.executed.gtids(), &progress.copy);
-        meter.scope(progress.scope.as_deref());
-        meter.set_tables(&progress.tables, |_| TableKind::Topic);
-        self.report_commit();
-        Ok(())
-    }
-
     async fn tick(&mut self, since_last: Duration) -> Result<(), KafkaError> {
         if self.unfinished.is_some() {
             self.group.age += since_last.min(self.sink.transaction_timeout() / 3);
             return self.limit_unfinished().await;
+        }
+        if !self.owner.progress().is_fresh() {
+            Box::pin(self.check_topics()).await?;
+            Box::pin(self.review()).await?;
         }
         let is_flowing = self.report.meter().is_source_healthy() && !self.owner.progress().is_fresh();
         if is_flowing
@@ -578,7 +450,8 @@ impl<'a> KafkaApplier<'a> {
             Some(UnfinishedWork::KeylessCopy(row))
                 if self.sink.records.can_revoke_keyless_rows() && self.group.age >= limit / 3 =>
             {
-                return self.commit_copy(&row.clone()).await;
+                let row = row.clone();
+                return self.commit_copies(&[row]).await;
             }
             Some(UnfinishedWork::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
                 format!("copy of {}, which has no key", row.table)
@@ -635,24 +508,9 @@ impl<'a> KafkaApplier<'a> {
     }
 }
 
-fn unknown_definition(gtid: &TransactionId, table: &TableName) -> Diagnostic {
-    let problem = format!("the statement that alters {table} cannot be parsed, so the table's new columns are unknown");
-    let fix = Action::from(Remedy::Skip)
-        .note("The table is copied again; consumers receive no deletes for rows that were deleted in the meantime.");
-    Diagnostic::new(
-        ErrorCode::KafkaDdlResultUnknown,
-        format!("schema change {gtid}"),
-        problem,
-        "",
-        fix,
-    )
-    .with_transaction(&gtid.to_string())
-}
-
-fn ids_of(tables: &[TableSchema], is_wanted: impl Fn(&TableSchema) -> bool) -> Vec<SchemaId> {
-    (0..)
-        .zip(tables)
-        .filter(|(_, table)| is_wanted(table))
-        .map(|(id, _)| SchemaId(id))
-        .collect()
+async fn next_event(round: &mut Option<Round>) -> RoundEvent {
+    match round {
+        Some(round) => round.next_event().await,
+        None => std::future::pending().await,
+    }
 }

@@ -1,0 +1,387 @@
+//! Drives a round of reconciliation between the items of the stream, and publishes what it finds
+//! (docs/algorithms/reconciliation.md#steps).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use itertools::Itertools;
+use peer_replication::stream::{Chunk, CopyRow, Progress, Reconciliation, RowEffect};
+use tracing::{info, warn};
+
+use super::{KafkaApplier, ROWS_PER_BATCH};
+use crate::client::error::ClientError;
+use crate::client::partition_reader::TopicExtent;
+use crate::error::KafkaError;
+use crate::fold::{FoundRow, KeyState, RowMatch};
+use crate::format::form::RowOwner;
+use crate::format::record::{ChunkPosition, RecordSource};
+use crate::format::stored::deletion;
+use crate::meta_topic::now_us;
+use crate::round::{Member, MemberState, Phase, Round, RoundEvent};
+use crate::state::ledger::{DeleteObstacle, Ledger, SurplusKeys};
+use crate::state::table_changes::copy_of;
+use crate::state::writers::TopicWriters;
+
+impl KafkaApplier<'_> {
+    /// Does what the start of a stream has left to do: follows the job's definition, and begins or continues a round.
+    pub(super) async fn review(&mut self) -> Result<(), KafkaError> {
+        // The rest of a partly committed transaction must arrive with the same changes, and an update may remove an obstacle.
+        let progress = self.owner.progress();
+        if !self.needs_review || self.deferred_error.is_some() || !progress.unfinished.is_empty() {
+            return Ok(());
+        }
+        self.follow_definition().await?;
+        if self.is_outdated || self.job.has_pending_scope(self.owner.progress()) {
+            return Ok(());
+        }
+        self.needs_review = false;
+        self.round
+            .take_if(|round| round.members.iter().all(|member| member.state == MemberState::Left));
+        match self.round {
+            Some(_) => self.end_comparison_if_due(),
+            None => self.begin_round().await?,
+        }
+        Ok(())
+    }
+
+    pub(super) async fn advance_round(&mut self, event: RoundEvent) -> Result<(), KafkaError> {
+        self.commit_open_transaction().await?;
+        match event {
+            RoundEvent::Surplus(rows) => self.delete(rows).await,
+            RoundEvent::Read(Err(error)) => Err(error),
+            RoundEvent::Read(Ok(())) if self.current_round().phase == Phase::Loading => self.end_loading().await,
+            RoundEvent::Read(Ok(())) => self.end_sweep().await,
+        }
+    }
+
+    /// Publishes the rows of a chunk that the topic lacks.
+    pub(super) async fn compare_chunk(&mut self, chunk: &Chunk, mut copy: CopyRow) -> Result<(), KafkaError> {
+        // A source task of an earlier release does not defer chunks. It sends them again in a later stream.
+        let Some(index) = self.round.as_ref().and_then(|round| round.comparing(&copy.table)) else {
+            return Ok(());
+        };
+        self.commit_open_transaction().await?;
+        copy.rows += chunk.rows.len() as u64;
+        if !copy.reconciliation.is_requested && copy.rows > self.sink.auto_resync_rows {
+            return self.release(|member, _| (member == index).then_some(Outcome::Stale)).await;
+        }
+        let round = self.current_round();
+        let fold = round.fold.clone();
+        fold.catch_up(&round.members[index].owner.topic).await?;
+        let position = self.owner.progress().position.clone();
+        let source = RecordSource::at(&position, now_us());
+        for rows in chunk.rows.chunks(ROWS_PER_BATCH) {
+            self.publisher
+                .encode(|encoder, out| encoder.chunk(chunk.table, rows, ChunkPosition::default(), &source, out))?;
+            let member = &self.round.as_ref().expect("the chunk belongs to it").members[index];
+            for record in std::mem::take(self.publisher.queued()) {
+                let mut keys = fold.keys();
+                let found = match keys.hasher().record(&member.owner, &record) {
+                    Some((id, digest)) => keys.compare(id, digest)?,
+                    None => RowMatch::Missing,
+                };
+                self.publisher.queued().extend(member.publishes(found).then_some(record));
+            }
+            let published = self.publisher.queued().len() as u64;
+            copy.resync.written += published;
+            self.group.rows += published;
+            self.send().await?;
+        }
+        copy.cursor.clone_from(&chunk.high);
+        copy.reconciliation.is_deferred = chunk.is_last;
+        if chunk.is_last {
+            self.current_round().members[index].state = MemberState::Compared;
+        }
+        self.commit_copies(&[copy]).await?;
+        self.end_comparison_if_due();
+        Ok(())
+    }
+
+    fn current_round(&mut self) -> &mut Round {
+        self.round.as_mut().expect("only a round has events and chunks")
+    }
+
+    /// The fold can catch up only with committed records.
+    async fn commit_open_transaction(&mut self) -> Result<(), KafkaError> {
+        if self.owner.producer().is_open() {
+            self.commit_group().await
+        } else {
+            self.close_group().await
+        }
+    }
+
+    async fn begin_round(&mut self) -> Result<(), KafkaError> {
+        let members = self.marked_tables();
+        if members.is_empty() {
+            return Ok(());
+        }
+        self.commit_open_transaction().await?;
+        let topics: Vec<String> = members.iter().map(|member| member.owner.topic.clone()).unique().collect();
+        let (facts, mut extents) = match self.client {
+            Some(client) => (client.describe_topics(&topics).await?, client.extents(&topics).await?),
+            None => Default::default(),
+        };
+        let ledger = self.owner.ledger();
+        // The topic of a dropped table may have been deleted since.
+        extents.retain(|topic, _| facts.get(topic).is_some_and(|found| found.id == ledger.topic(topic).id));
+        for member in &members {
+            let topic = &member.owner.topic;
+            let Some(extent) = extents.get(topic) else { continue };
+            if let Some(obstacle) = obstacle(member, extent, facts[topic].is_readable)
+                && !ledger.accepts_missing_deletes(self.sink, topic)
+            {
+                return Err(obstacle.diagnostic(&member.owner).into());
+            }
+        }
+        extents.retain(|topic, _| facts[topic].is_readable);
+        info!(tables = members.len(), "reconciliation started");
+        let (format, limit) = (self.sink.records.format, self.sink.auto_resync_rows);
+        *self.round = Some(Round::begin(
+            self.client.cloned(),
+            format,
+            members,
+            extents,
+            limit,
+            self.job.spill.clone(),
+        )?);
+        Ok(())
+    }
+
+    /// Returns the members of the next round.
+    fn marked_tables(&self) -> Vec<Member> {
+        let (progress, ledger) = (self.owner.progress(), self.owner.ledger());
+        let marked = progress.copy.iter().filter(|row| row.is_reconciling());
+        let marked: BTreeMap<_, _> = marked.map(|row| (&row.table, row.reconciliation)).collect();
+        let removed: Vec<_> = ledger.removed.iter().filter(|table| !table.is_stale).collect();
+        if marked.is_empty() && removed.is_empty() {
+            return Vec::new();
+        }
+        let writers = TopicWriters::new(&progress.tables, self.job.other_writers.of(&self.job.spec));
+        let present = progress.tables.iter().filter_map(|table| {
+            let plan = *marked.get(&table.name)?;
+            let owner = RowOwner::new(&self.sink.records, table);
+            Some(Member {
+                table: Some(table.name.clone()),
+                plan,
+                surplus: writers.surplus_keys(ledger, &owner, table),
+                skipped: table.map.as_ref().map(|map| map.skip.clone()).unwrap_or_default(),
+                state: MemberState::Open,
+                owner,
+            })
+        });
+        let absent = removed.into_iter().map(|table| Member {
+            table: None,
+            owner: table.owner.clone(),
+            plan: Reconciliation {
+                is_requested: table.is_requested,
+                ..Reconciliation::default()
+            },
+            surplus: ledger.surplus_keys(&table.owner, table.rule, writers.has_other_writer(&table.owner.table, 0)),
+            skipped: Vec::new(),
+            state: MemberState::Open,
+        });
+        present.chain(absent).collect()
+    }
+
+    async fn end_loading(&mut self) -> Result<(), KafkaError> {
+        let given_up = given_up(self.current_round());
+        if !given_up.is_empty() {
+            self.release(|index, _| given_up.contains(&index).then_some(Outcome::Stale))
+                .await?;
+        }
+        self.current_round().sweep(Phase::Retiring);
+        Ok(())
+    }
+
+    fn end_comparison_if_due(&mut self) {
+        if let Some(round) = self
+            .round
+            .as_mut()
+            .filter(|round| round.phase == Phase::Comparing && !round.has_open_members())
+        {
+            round.sweep(Phase::Sweeping);
+        }
+    }
+
+    async fn delete(&mut self, rows: Vec<FoundRow>) -> Result<(), KafkaError> {
+        let round = self.round.as_ref().expect("only a round has events");
+        let Some(first) = rows.first() else { return Ok(()) };
+        let topic: Arc<str> = round.members[first.owner].owner.topic.as_str().into();
+        round.fold.catch_up(&topic).await?;
+        let position = self.owner.progress().position.clone();
+        let source = RecordSource::at(&position, now_us());
+        let mut deleted = BTreeMap::<usize, u64>::new();
+        for FoundRow {
+            id,
+            owner,
+            partition,
+            record,
+            row,
+        } in rows
+        {
+            if !round.members[owner].is_swept_in(round.phase) || round.fold.keys().state(id)? != Some(KeyState::Unmatched) {
+                continue;
+            }
+            round.fold.keys().set_state(id, KeyState::Deleted)?;
+            let delete = deletion(&self.sink.records, record.value.as_deref().unwrap_or_default(), &row, &source);
+            let producer = self.owner.producer();
+            producer
+                .send(
+                    &topic,
+                    partition,
+                    record.key.clone(),
+                    Some(delete.value),
+                    delete.headers.clone(),
+                )
+                .await?;
+            if delete.has_tombstone {
+                producer.send(&topic, partition, record.key, None, delete.headers).await?;
+            }
+            *deleted.entry(owner).or_default() += 1;
+        }
+        self.group.rows += deleted.values().sum::<u64>();
+        let counted = |(owner, count): (usize, u64)| {
+            let mut copy = copy_of(self.owner.progress(), round.members[owner].table.as_ref()?)?.clone();
+            copy.resync.deleted += count;
+            Some(copy)
+        };
+        let copies: Vec<CopyRow> = deleted.into_iter().filter_map(counted).collect();
+        self.commit_copies(&copies).await
+    }
+
+    async fn end_sweep(&mut self) -> Result<(), KafkaError> {
+        let round = self.round.as_ref().expect("only a round has events");
+        for (index, member) in round.swept() {
+            let remaining = || round.fold.keys().count(index, KeyState::Unmatched);
+            // Compaction may have removed a record that the stream has replaced since.
+            if remaining() > 0 {
+                round.fold.catch_up(&member.owner.topic).await?;
+            }
+            if remaining() > 0 {
+                let problem = format!(
+                    "records of the topic `{}` disappeared while it was being reconciled",
+                    member.owner.topic
+                );
+                return Err(ClientError::Uncertain(problem.into()).into());
+            }
+        }
+        if round.phase == Phase::Retiring {
+            return self.begin_comparison().await;
+        }
+        if let Some(client) = self.client {
+            self.publisher
+                .check_topics(client, &super::tables::written_topics(self.owner, &self.job.spec))
+                .await?;
+        }
+        self.release(|_, _| Some(Outcome::Finished)).await?;
+        *self.round = None;
+        info!("reconciliation finished");
+        Ok(())
+    }
+
+    async fn begin_comparison(&mut self) -> Result<(), KafkaError> {
+        let fold = self.current_round().fold.clone();
+        // If missing rows are not published, the source has nothing to add to a topic without keys.
+        let is_finished = |index: usize, member: &Member| {
+            member.table.is_none() || member.plan.is_partial && fold.keys().count(index, KeyState::Unmatched) == 0
+        };
+        let mut progress = self.owner.progress().clone();
+        let mut ledger = self.owner.ledger().clone();
+        let round = self.current_round();
+        settle(round, &mut progress, &mut ledger, |index, member| {
+            is_finished(index, member).then_some(Outcome::Finished)
+        });
+        round.phase = Phase::Comparing;
+        for row in progress.copy.iter_mut().filter(|row| round.comparing(&row.table).is_some()) {
+            (row.cursor, row.rows, row.reconciliation.is_deferred) = (None, 0, false);
+        }
+        self.round.take_if(|round| !round.has_open_members());
+        self.is_outdated = true;
+        self.commit_tables(progress, ledger).await
+    }
+
+    /// Commits that members leave the round with these outcomes.
+    async fn release(&mut self, outcome: impl Fn(usize, &Member) -> Option<Outcome>) -> Result<(), KafkaError> {
+        let mut progress = self.owner.progress().clone();
+        let mut ledger = self.owner.ledger().clone();
+        settle(self.current_round(), &mut progress, &mut ledger, outcome);
+        self.is_outdated = true;
+        self.commit_tables(progress, ledger).await
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Finished,
+    Stale,
+}
+
+/// Returns the members whose keys, now loaded, show that the round must leave them to the operator.
+fn given_up(round: &Round) -> Vec<usize> {
+    let keys = round.fold.keys();
+    // Without the old keys' deletes, consumers would have each row twice.
+    let keeps_old_keys = |index: usize, member: &Member| {
+        member.plan.effect == RowEffect::Keys
+            && member.surplus == SurplusKeys::Unconfirmed
+            && keys.count(index, KeyState::Unmatched) > 0
+    };
+    let members = round.members.iter().enumerate();
+    members
+        .filter(|(index, member)| keys.is_too_large(*index) || keeps_old_keys(*index, member))
+        .map(|(index, _)| index)
+        .collect()
+}
+
+/// Takes members out of the round, and records their outcomes.
+fn settle(round: &mut Round, progress: &mut Progress, ledger: &mut Ledger, outcome: impl Fn(usize, &Member) -> Option<Outcome>) {
+    for (index, member) in round
+        .members
+        .iter_mut()
+        .enumerate()
+        .filter(|(_, member)| member.state != MemberState::Left)
+    {
+        let Some(outcome) = outcome(index, member) else { continue };
+        member.state = MemberState::Left;
+        let Some(row) = progress.copy.iter_mut().find(|row| Some(&row.table) == member.table.as_ref()) else {
+            let same = ledger.removed.iter_mut().filter(|table| table.owner == member.owner);
+            same.for_each(|table| table.is_stale = true);
+            ledger
+                .removed
+                .retain(|table| table.owner != member.owner || outcome == Outcome::Stale);
+            continue;
+        };
+        row.resync.left = round.fold.keys().count(index, KeyState::Unmatched);
+        let needs_consent =
+            member.surplus == SurplusKeys::Unconfirmed && member.plan.effect > RowEffect::Values && row.resync.left > 0;
+        if outcome == Outcome::Stale || needs_consent {
+            mark_stale(row);
+        } else {
+            row.is_done = true;
+            row.reconciliation = Reconciliation {
+                is_partial: member.plan.is_partial,
+                ..Reconciliation::default()
+            };
+        }
+    }
+}
+
+fn mark_stale(row: &mut CopyRow) {
+    warn!(table = %row.table, "the table's topic is stale until `peer resync`");
+    (row.is_done, row.reconciliation.is_stale) = (true, true);
+}
+
+/// Returns why the round may not publish every delete that the member's consumers need.
+fn obstacle(member: &Member, extent: &TopicExtent, is_readable: bool) -> Option<DeleteObstacle> {
+    // New values need no deletes, and a row whose record is unknown is simply published again, unless the table is partial.
+    let needs_all_keys = member.plan.effect > RowEffect::Values || member.plan.is_partial;
+    let has_records = extent.iter().any(|offsets| offsets.end > 0);
+    match member.surplus {
+        _ if !needs_all_keys || !has_records => None,
+        SurplusKeys::Kept => None,
+        SurplusKeys::Shared if member.plan.effect > RowEffect::Values => Some(DeleteObstacle::Shared),
+        SurplusKeys::Unconfirmed if member.table.is_none() => Some(DeleteObstacle::EarlierRecords),
+        _ if !is_readable => Some(DeleteObstacle::Unreadable),
+        _ if extent.iter().any(|offsets| offsets.start > 0) => Some(DeleteObstacle::Expired),
+        _ => None,
+    }
+}

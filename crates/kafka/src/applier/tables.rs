@@ -1,0 +1,627 @@
+//! Commits the events that change a job's tables: its start, an update, a request to resynchronize, and a schema change.
+//!
+//! The commit of an event also marks the tables that it has changed without logging rows, so a crash cannot separate the two.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use itertools::Itertools;
+use peer_flow::sink::StallSource;
+use peer_replication::ddl::DdlAction;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use peer_replication::job::backlog::UpdateGap;
+use peer_replication::job::{JobSpec, Risk};
+use peer_replication::redactable;
+use peer_replication::stream::{CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Progress, ScopeChange, TransactionId};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::{SchemaId, TableKind, TableSchema};
+use tokio::time::Instant;
+use tracing::info;
+
+use super::KafkaApplier;
+use crate::error::KafkaError;
+use crate::format::error::FormatError;
+use crate::format::form::RowOwner;
+use crate::format::record::{RecordSource, SchemaEvent};
+use crate::meta_topic::now_us;
+use crate::owner::FencedWriter;
+use crate::publisher::Publisher;
+use crate::round::MemberState;
+use crate::state::ledger::{DeleteObstacle, Ledger, RuleFacts, SurplusKeys, TopicState};
+use crate::state::schedule::{Cause, Circumstances, Treatment};
+use crate::state::table_changes::{Before, TableChanges, affected_tables, copy_of, table_of};
+use crate::state::writers::TopicWriters;
+use crate::topics::{WrittenTopic, WrittenTopics};
+
+/// Interval at which the job checks that its topics are still the same. A job with many topics waits `CHECK_TIME_PER_TOPIC` longer
+/// for each, so that the checks take a small part of its time.
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const CHECK_TIME_PER_TOPIC: Duration = Duration::from_millis(2);
+
+/// The result of an event, ready to be committed.
+struct Planned {
+    progress: Progress,
+    ledger: Ledger,
+    /// The tables whose copies begin again, and how.
+    treated: Vec<(SchemaId, Treatment)>,
+}
+
+/// Returns what the job knows about the topics to which it writes.
+pub(super) fn written_topics(owner: &FencedWriter, spec: &JobSpec) -> WrittenTopics {
+    let known = |(name, partitions): (String, u32)| {
+        let written = WrittenTopic {
+            id: owner.ledger().topics.get(&name).map(|topic| topic.id),
+            partitions: (!spec.accepts(Risk::MovedKeys)).then_some(partitions),
+        };
+        (name, written)
+    };
+    owner.partitions().into_iter().map(known).collect()
+}
+
+impl KafkaApplier<'_> {
+    pub(super) async fn start(&mut self, mut first: Progress, copy: &[CopyPlan]) -> Result<(), KafkaError> {
+        first.tables = std::mem::take(&mut self.first_tables);
+        let begun = |plan: &CopyPlan| {
+            let table = first.tables.get(plan.table.0 as usize)?;
+            Some(CopyRow::started(table.name.clone(), plan.rows_estimate))
+        };
+        first.copy = copy
+            .iter()
+            .map(begun)
+            .collect::<Option<_>>()
+            .ok_or_else(|| KafkaError::out_of_order("a start"))?;
+        first.scope = Some(Box::new(self.job.spec.scope()));
+        self.open_publisher(&first.tables, &WrittenTopics::new()).await?;
+        let changes = self.before().after_start(first);
+        let mut ledger = self.ledger_with_topics(|_| false).await?;
+        ledger.encoding = Some(self.sink.records.clone());
+        // Only `peer resync` restarts a job that has lost its meta topic, and that command declares the records to be the job's.
+        if !self.job.spec.resyncs.is_empty() {
+            self.confirm_topics(&mut ledger, &changes.progress, |_| true);
+        }
+        let planned = self.plan(changes, ledger).await?;
+        // The source task has begun a plain copy of each table.
+        self.is_outdated = planned
+            .treated
+            .iter()
+            .any(|(_, treatment)| matches!(treatment, Treatment::Reconcile(_)));
+        self.begin_tables(planned, |_| true).await
+    }
+
+    pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        if let Some(gap) = UpdateGap::all(change, self.owner.progress()).first() {
+            return Err(gap.error("records that consumers can get only from the binary log").into());
+        }
+        if change.restart.is_some() {
+            self.owner.abandon_split_transactions();
+        }
+        let mut changes = self.before().after_scope_change(change);
+        let requested = changes.changed.iter().filter(|each| each.cause == Cause::Requested);
+        let requested: BTreeSet<TableName> = requested.map(|each| each.table.clone()).collect();
+        let unrequested = changes
+            .progress
+            .tables
+            .iter()
+            .filter(|table| !requested.contains(&table.name));
+        let continued: BTreeSet<String> = unrequested.map(|table| self.topic_of(table)).collect();
+        // A topic may have been replaced if all of its rows are published again.
+        let mut written = written_topics(self.owner, &self.job.spec);
+        let is_requested = |topic: &str| !requested.is_empty() && !continued.contains(topic);
+        if let Some(client) = self.client {
+            let names: Vec<String> = written.keys().filter(|topic| is_requested(topic)).cloned().collect();
+            for (name, (id, _)) in client.identify_topics(&names).await? {
+                if let Some(topic) = written.get_mut(&name).filter(|topic| topic.id != Some(id)) {
+                    (topic.id, topic.partitions) = (None, None);
+                }
+            }
+        }
+        self.open_publisher(&changes.progress.tables, &written).await?;
+        let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
+        self.confirm_topics(&mut ledger, &changes.progress, is_requested);
+        if self
+            .owner
+            .progress()
+            .scope
+            .as_ref()
+            .is_some_and(|scope| scope.open_request(&change.scope).is_some())
+        {
+            for table in ledger.removed.iter_mut().chain(&mut changes.removed) {
+                (table.is_requested, table.is_stale) = (true, false);
+            }
+        }
+        if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
+            keep_removed_rows(&mut changes, &mut ledger);
+        }
+        let planned = self.plan(changes, ledger).await?;
+        let before = self.owner.progress();
+        let is_redefined = |table: &&TableSchema| {
+            change.affects(&table.name)
+                && table_of(before, &table.name).is_none_or(|old| old.on_target().columns != table.on_target().columns)
+        };
+        let redefined: BTreeSet<_> = planned
+            .progress
+            .tables
+            .iter()
+            .filter(is_redefined)
+            .map(|table| table.name.clone())
+            .collect();
+        self.is_outdated = true;
+        self.begin_tables(planned, |table| redefined.contains(&table.name)).await
+    }
+
+    /// Applies a schema change. A change that is skipped is not published. In that case a created table is not added to the job, and
+    /// a truncated or dropped table keeps its keys, but an altered table still gets its new definition.
+    pub(super) async fn change_schema(&mut self, mut ddl: Ddl) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        let is_skipped = self.is_skipped(&ddl).await?;
+        if is_skipped {
+            ddl.skip_creation();
+        }
+        let wanted = self.job.spec.scope().selector();
+        let mut changes = self
+            .before()
+            .after_ddl(&ddl, &wanted)
+            .map_err(|mut faults| faults.swap_remove(0))?;
+        let mut tables = changes.progress.tables.clone();
+        let remaining: BTreeSet<_> = changes.progress.tables.iter().map(|table| &table.name).collect();
+        tables.extend(
+            self.owner
+                .progress()
+                .tables
+                .iter()
+                .filter(|table| !remaining.contains(&table.name))
+                .cloned(),
+        );
+        // A table may be dropped and later recreated, and its topic deleted in between. Forget the topics that are no longer in
+        // use, so that their absence is not an error.
+        let mut written = written_topics(self.owner, &self.job.spec);
+        if self.deferred_error.is_none() {
+            written.retain(|topic, _| self.publisher.identities().contains_key(topic));
+        }
+        self.open_publisher(&tables, &written).await?;
+        let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
+        if is_skipped && matches!(ddl.kind, DdlKind::Truncate | DdlKind::DropTable | DdlKind::DropDatabase) {
+            keep_removed_rows(&mut changes, &mut ledger);
+            for truncated in changes.changed.drain(..) {
+                let topic = table_of(&changes.progress, &truncated.table).map(|table| self.topic_of(table));
+                topic.into_iter().for_each(|topic| keep_rows(&mut ledger, &topic));
+            }
+        }
+        let planned = self.plan(changes, ledger).await?;
+        let source = RecordSource::from_schema_change(&ddl, now_us());
+        if !ddl.is_preparatory() && !is_skipped {
+            self.encode_schema_change(&ddl, &planned.progress, &source)?;
+        }
+        self.encode_replacements(&planned, &source)?;
+        if !ddl.has_rows() {
+            self.group.gtids.add(&ddl.gtid);
+            (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
+        }
+        self.report.meter().schema_changed(&ddl);
+        self.is_outdated = true;
+        self.commit_planned(planned).await?;
+        info!(gtid = %ddl.gtid, "schema changed");
+        Ok(())
+    }
+
+    /// Records what has changed in the job's definition since the last stream, and marks the tables whose encoding has changed.
+    pub(super) async fn follow_definition(&mut self) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        // Before format 7, nothing was recorded. Only a job without a copy is likely to have taken its topics over.
+        let has_copy = self.job_has_copy();
+        let mut ledger = self.ledger_with_topics(|_| has_copy).await?;
+        let recorded = ledger.encoding.replace(self.sink.records.clone());
+        let recorded = recorded.unwrap_or_else(|| self.sink.records.clone());
+        if ledger == *self.owner.ledger() {
+            return Ok(());
+        }
+        let changes = self.before().after_encoding_change(&recorded);
+        let planned = self.plan(changes, ledger).await?;
+        self.is_outdated |= !planned.treated.is_empty();
+        let position = planned.progress.position.clone();
+        self.encode_replacements(&planned, &RecordSource::at(&position, now_us()))?;
+        self.commit_planned(planned).await
+    }
+
+    /// Fails if a topic was replaced while the job was writing to it, which the producer does not notice.
+    pub(super) async fn check_topics(&mut self) -> Result<(), KafkaError> {
+        let interval = TOPIC_CHECK_INTERVAL + CHECK_TIME_PER_TOPIC * self.publisher.identities().len() as u32;
+        let Some(client) = self.client.filter(|_| self.topics_checked_at.elapsed() >= interval) else {
+            return Ok(());
+        };
+        self.topics_checked_at = Instant::now();
+        if self.job.has_pending_scope(self.owner.progress()) {
+            return Ok(());
+        }
+        // No row need ever arrive, and the job must not be called up to date meanwhile.
+        let is_waiting =
+            self.owner.progress().copy.iter().any(CopyRow::is_reconciling) || !self.owner.ledger().removed.is_empty();
+        let is_due = |error: &mut KafkaError| is_waiting || error.diagnostic().code == ErrorCode::KafkaTopic;
+        if let Some(error) = self.deferred_error.take_if(is_due) {
+            return Err(error);
+        }
+        self.publisher
+            .check_topics(client, &written_topics(self.owner, &self.job.spec))
+            .await
+    }
+
+    /// Commits progress with changed tables or copies, together with the queued records.
+    pub(super) async fn commit_tables(&mut self, next: Progress, ledger: Ledger) -> Result<(), KafkaError> {
+        self.send().await?;
+        let mut partitions = self.owner.partitions();
+        if self.deferred_error.is_none() {
+            // A takeover must still look for hanging transactions in the topics whose keys are being deleted.
+            let emptied: BTreeSet<_> = ledger.removed.iter().map(|table| &table.owner.topic).collect();
+            partitions.retain(|topic, _| emptied.contains(topic));
+            partitions.extend(
+                self.publisher
+                    .identities()
+                    .iter()
+                    .map(|(topic, (_, count))| (topic.clone(), *count)),
+            );
+        }
+        self.owner.commit_tables(next, &partitions, ledger).await?;
+        let progress = self.owner.progress();
+        self.report_tables();
+        self.report.meter().started(progress.executed.gtids(), &progress.copy);
+        self.report_commit();
+        Ok(())
+    }
+
+    pub(super) fn report_tables(&self) {
+        let (meter, progress, ledger) = (self.report.meter(), self.owner.progress(), self.owner.ledger());
+        meter.set_cause(StallSource::StaleTable, stale_tables(progress, ledger));
+        meter.set_topics(
+            ledger.removed.iter().any(|table| !table.is_stale),
+            ledger.exceptions(self.sink),
+        );
+        meter.scope(progress.scope.as_deref());
+        meter.set_tables(&progress.tables, |_| TableKind::Topic);
+    }
+
+    /// Returns whether a statement is skipped.
+    ///
+    /// # Errors
+    /// The statement waits for an operator.
+    async fn is_skipped(&mut self, ddl: &Ddl) -> Result<bool, KafkaError> {
+        let gtid = ddl.gtid.to_string();
+        if self.job.skips.contains_key(&gtid) {
+            return Ok(true);
+        }
+        // The job skips the table's changes up to its current definition. A reconciliation replaces them only for current rows.
+        if let Some(DdlResolution::Unknown(name)) = &ddl.resolution
+            && table_of(self.owner.progress(), name)
+                .is_some_and(|table| table.map.as_ref().is_some_and(|map| !map.skip.is_empty()))
+        {
+            return Err(unknown_definition(&ddl.gtid, name).into());
+        }
+        let action = if ddl.is_preparatory() {
+            DdlAction::Apply
+        } else {
+            self.sink.on_ddl.action(ddl.kind)
+        };
+        let paused_at = self.owner.ledger().paused.as_ref().filter(|(paused, _)| *paused == gtid);
+        let restarts_then = paused_at.map(|(_, restarts)| *restarts);
+        if action != DdlAction::Pause || restarts_then.is_some_and(|restarts| self.job.restarts > restarts) {
+            return Ok(action == DdlAction::Skip);
+        }
+        let ledger = Ledger {
+            paused: Some((gtid.clone(), restarts_then.unwrap_or(self.job.restarts))),
+            ..self.owner.ledger().clone()
+        };
+        self.commit_tables(self.owner.progress().clone(), ledger).await?;
+        let kind = ddl.kind.as_str();
+        let problem = redactable!("`{}` waits: `on_ddl` pauses for {kind}", ddl.excerpt());
+        let waiting = Diagnostic::new(
+            ErrorCode::DdlPaused,
+            format!("schema change {gtid}"),
+            problem,
+            "",
+            Remedy::Approve,
+        );
+        Err(waiting.with_transaction(&gtid).into())
+    }
+
+    fn before(&self) -> Before<'_> {
+        Before {
+            progress: self.owner.progress(),
+            removed: &self.owner.ledger().removed,
+            records: &self.sink.records,
+        }
+    }
+
+    fn topic_of(&self, table: &TableSchema) -> String {
+        RowOwner::new(&self.sink.records, table).topic
+    }
+
+    fn job_has_copy(&self) -> bool {
+        self.job.spec.source.start.has_copy()
+    }
+
+    async fn open_publisher(&mut self, tables: &[TableSchema], written: &WrittenTopics) -> Result<(), KafkaError> {
+        self.publisher = Publisher::open(self.client, self.sink, tables, written, &self.job.spec.accept).await?;
+        self.deferred_error = None;
+        Ok(())
+    }
+
+    /// Returns which of these topics have ever had a record.
+    async fn used_topics(&self, topics: Vec<String>) -> Result<BTreeSet<String>, KafkaError> {
+        let Some(client) = self.client else {
+            return Ok(topics.into_iter().filter(|_| !self.owner.progress().is_fresh()).collect());
+        };
+        let extents = client.extents(&topics).await?;
+        let used = extents
+            .into_iter()
+            .filter(|(_, extent)| extent.iter().any(|offsets| offsets.end > 0));
+        Ok(used.map(|(topic, _)| topic).collect())
+    }
+
+    /// Returns the ledger with all of the publisher's topics. A topic that is new to it has another writer's records, if any, unless
+    /// `is_own` says otherwise.
+    async fn ledger_with_topics(&self, is_own: impl Fn(&str) -> bool) -> Result<Ledger, KafkaError> {
+        let mut ledger = self.owner.ledger().clone();
+        let identities = self.publisher.identities().iter();
+        let new: Vec<_> = identities
+            .filter(|(name, (id, _))| ledger.topics.get(*name).is_none_or(|known| known.id != *id))
+            .collect();
+        let unknown = new.iter().map(|(name, _)| (*name).clone()).filter(|name| !is_own(name));
+        let used = self.used_topics(unknown.collect()).await?;
+        for (name, (id, _)) in new {
+            ledger.removed.retain(|table| table.owner.topic != *name);
+            let state = TopicState {
+                id: *id,
+                has_earlier_records: used.contains(name),
+                keeps_rows: false,
+                ..ledger.topic(name)
+            };
+            ledger.topics.insert(name.clone(), state);
+        }
+        ledger.record_acceptances(self.sink);
+        Ok(ledger)
+    }
+
+    /// Records that an operator has asked to make these topics equal to their tables.
+    fn confirm_topics(&self, ledger: &mut Ledger, progress: &Progress, is_requested: impl Fn(&str) -> bool) {
+        let kinds = [DdlKind::Truncate, DdlKind::DropTable, DdlKind::DropDatabase];
+        let keeps_rows = kinds.iter().any(|kind| self.sink.on_ddl.action(*kind) == DdlAction::Skip);
+        // The request says nothing about the rows outside a filter.
+        let filtered = progress.tables.iter().filter(|table| RuleFacts::of(table).has_filter);
+        let filtered: BTreeSet<String> = filtered.map(|table| self.topic_of(table)).collect();
+        let in_use = |name: &String| self.publisher.identities().contains_key(name);
+        for (name, topic) in ledger
+            .topics
+            .iter_mut()
+            .filter(|(name, _)| is_requested(name) && in_use(name))
+        {
+            topic.has_earlier_records &= filtered.contains(name);
+            topic.keeps_rows &= keeps_rows;
+        }
+    }
+
+    /// Decides how each changed table catches up.
+    ///
+    /// # Errors
+    /// Consumers would keep rows that no delete can reach, or misread the new records.
+    async fn plan(&self, changes: TableChanges, mut ledger: Ledger) -> Result<Planned, KafkaError> {
+        let TableChanges {
+            mut progress,
+            changed,
+            removed,
+        } = changes;
+        let ids: BTreeMap<TableName, usize> = progress.tables.iter().map(|table| table.name.clone()).zip(0..).collect();
+        let owner_of = |name: &TableName| RowOwner::new(&self.sink.records, &progress.tables[ids[name]]);
+        let owners: Vec<RowOwner> = changed.iter().map(|change| owner_of(&change.table)).collect();
+        let topics = owners
+            .iter()
+            .chain(removed.iter().map(|table| &table.owner))
+            .map(|owner| owner.topic.clone());
+        let used = self.used_topics(topics.unique().collect()).await?;
+        for table in removed
+            .into_iter()
+            .filter(|table| used.contains(&table.owner.topic) && self.client.is_some())
+        {
+            if ledger.surplus_keys(&table.owner, table.rule, false) == SurplusKeys::Kept {
+                keep_rows(&mut ledger, &table.owner.topic);
+            } else if table.key.is_some() {
+                ledger.removed.push(table);
+            } else if !ledger.accepts_missing_deletes(self.sink, &table.owner.topic) {
+                return Err(DeleteObstacle::NoKey.diagnostic(&table.owner).into());
+            }
+        }
+        let writers = TopicWriters::new(&progress.tables, self.job.other_writers.of(&self.job.spec));
+        let mut treated = Vec::new();
+        let mut rows = BTreeMap::new();
+        for (change, owner) in changed.into_iter().zip(owners) {
+            let surplus = writers.surplus_keys(&ledger, &owner, &progress.tables[ids[&change.table]]);
+            let on = Circumstances {
+                job_has_copy: self.job_has_copy(),
+                has_records: used.contains(&owner.topic),
+                // Standard output has no keys to delete.
+                keeps_rows: surplus == SurplusKeys::Kept || self.client.is_none(),
+                is_shared: surplus == SurplusKeys::Shared,
+            };
+            if let Some(fault) = change.fault.as_ref().filter(|fault| on.has_records && !self.accepts(fault)) {
+                return Err(fault.diagnostic(self.sink).into());
+            }
+            if change.strands_rows(on) && !ledger.accepts_missing_deletes(self.sink, &owner.topic) {
+                return Err(DeleteObstacle::NoKey.diagnostic(&owner).into());
+            }
+            let treatment = change.treatment(on);
+            if matches!(treatment, Treatment::Reconcile(_)) && !on.is_shared {
+                ledger.removed.retain(|table| !table.owner.has_same_rows(&owner));
+            }
+            if let Some(row) = treatment.apply(&change.table, copy_of(&progress, &change.table)) {
+                treated.push((SchemaId(ids[&change.table] as u32), treatment));
+                rows.insert(change.table, row);
+            }
+        }
+        for row in &mut progress.copy {
+            if let Some(new) = rows.remove(&row.table) {
+                *row = new;
+            }
+        }
+        progress.copy.extend(rows.into_values());
+        Ok(Planned {
+            progress,
+            ledger,
+            treated,
+        })
+    }
+
+    fn accepts(&self, fault: &FormatError) -> bool {
+        let risk = if matches!(fault, FormatError::MovedKeys { .. }) {
+            Risk::MovedKeys
+        } else {
+            Risk::LossyValues
+        };
+        self.job.spec.accepts(risk)
+    }
+
+    /// Commits progress that adds or redefines tables, together with the records that describe those and all that are copied.
+    async fn begin_tables(&mut self, planned: Planned, is_redefined: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
+        let redefined = (0..).zip(&planned.progress.tables).filter(|(_, table)| is_redefined(table));
+        let copied = planned
+            .treated
+            .iter()
+            .filter(|(_, treatment)| matches!(treatment, Treatment::Copy | Treatment::Replace));
+        let described: BTreeSet<SchemaId> = redefined
+            .map(|(id, _)| SchemaId(id))
+            .chain(copied.map(|(id, _)| *id))
+            .collect();
+        let position = planned.progress.position.clone();
+        let source = RecordSource::at(&position, now_us());
+        self.publisher
+            .encode(|encoder, out| encoder.copy_begins(&Vec::from_iter(described), &source, out))?;
+        self.encode_replacements(&planned, &source)?;
+        self.commit_planned(planned).await
+    }
+
+    async fn commit_planned(&mut self, planned: Planned) -> Result<(), KafkaError> {
+        let Planned {
+            progress,
+            ledger,
+            treated,
+        } = planned;
+        let restarted: BTreeSet<_> = treated.iter().map(|(id, _)| &progress.tables[id.0 as usize].name).collect();
+        let continued = progress
+            .copy
+            .iter()
+            .filter(|row| row.is_reconciling() && !restarted.contains(&row.table));
+        let continued: BTreeSet<_> = continued.map(|row| &row.table).collect();
+        // What the round has compared says nothing about a table that has changed again.
+        for member in self.round.iter_mut().flat_map(|round| &mut round.members) {
+            let is_valid = match &member.table {
+                Some(name) => continued.contains(name),
+                None => ledger.removed.iter().any(|table| table.owner == member.owner),
+            };
+            if !is_valid || ledger.topic(&member.owner.topic).keeps_rows && member.surplus != SurplusKeys::Kept {
+                member.state = MemberState::Left;
+            }
+        }
+        self.commit_tables(progress, ledger).await
+    }
+
+    /// When a table without a key is copied again, its rows do not replace the earlier records, so a truncate record comes first.
+    fn encode_replacements(&mut self, planned: &Planned, source: &RecordSource<'_>) -> Result<(), KafkaError> {
+        for (id, _) in planned
+            .treated
+            .iter()
+            .filter(|(_, treatment)| *treatment == Treatment::Replace)
+        {
+            self.publisher.encode(|encoder, out| encoder.revoke(*id, source, out))?;
+        }
+        Ok(())
+    }
+
+    fn encode_schema_change(&mut self, ddl: &Ddl, next: &Progress, source: &RecordSource<'_>) -> Result<(), KafkaError> {
+        let concerned = affected_tables(ddl, self.owner.progress(), next);
+        let tables: Vec<_> = concerned
+            .iter()
+            .map(|(before, after)| (before.as_ref(), after.as_ref()))
+            .collect();
+        let of_table = tables
+            .iter()
+            .find_map(|(before, after)| after.or(*before))
+            .map(|table| &table.name.schema);
+        let altered = ddl.steps.iter().find_map(|step| match step {
+            DdlStep::AlterSchema { schema, .. } => Some(schema),
+            _ => None,
+        });
+        let event = SchemaEvent {
+            sql: &String::from_utf8_lossy(&ddl.statement),
+            database: of_table.or(altered).unwrap_or(&ddl.session.default_schema),
+            kind: ddl.kind,
+            tables: &tables,
+        };
+        self.publisher
+            .encode(|encoder, out| encoder.schema_change(&event, source, out))?;
+        // A truncate record would also affect the other shards of the table.
+        if let [DdlStep::Truncate { table: name }] = &ddl.steps[..]
+            && let Some((id, table)) = (0..).zip(&next.tables).find(|(_, table)| table.name == *name)
+            && !RuleFacts::of(table).is_merged
+            && table.transforms().origin().next().is_none()
+            && !TopicWriters::new(&next.tables, self.job.other_writers.of(&self.job.spec))
+                .has_other_writer(table.target_name(), 1)
+        {
+            self.publisher
+                .encode(|encoder, out| encoder.truncate(SchemaId(id), source, out))?;
+        }
+        Ok(())
+    }
+}
+
+fn keep_rows(ledger: &mut Ledger, topic: &str) {
+    if let Some(topic) = ledger.topics.get_mut(topic) {
+        topic.keeps_rows = true;
+    }
+}
+
+fn keep_removed_rows(changes: &mut TableChanges, ledger: &mut Ledger) {
+    for table in changes.removed.drain(..) {
+        keep_rows(ledger, &table.owner.topic);
+    }
+}
+
+/// Returns why the job is not up to date if it has given up a reconciliation.
+fn stale_tables(progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
+    const NAMED_MAX: usize = 20;
+    let stale = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
+    let mut names: Vec<String> = stale.map(|row| row.table.to_string()).collect();
+    let mut options: Vec<&str> = Vec::new();
+    let tables = names.clone();
+    names.extend(
+        ledger
+            .removed
+            .iter()
+            .filter(|table| table.is_stale)
+            .map(|table| table.owner.table.to_string()),
+    );
+    // Only a request for all tables reaches those that no longer exist.
+    if names.len() == tables.len() && tables.len() <= NAMED_MAX {
+        options.extend(tables.iter().flat_map(|name| ["--table", name]));
+    }
+    options.push("--yes");
+    let more = if names.len() > NAMED_MAX { " and others" } else { "" };
+    let sentence = format!(
+        "consumers may have outdated rows of {}{more}, because the repair exceeds `auto_resync_rows` or affects rows that the job has \
+         not published. New changes still arrive",
+        names.iter().take(NAMED_MAX).join(", ")
+    );
+    let fix = Action::job_command("resync", &options)
+        .note("This publishes the rows that differ, and deletes the keys that the source lacks.");
+    (!names.is_empty()).then(|| Diagnostic::stating(ErrorCode::KafkaStaleTable, "Kafka", sentence, fix))
+}
+
+fn unknown_definition(gtid: &TransactionId, table: &TableName) -> Diagnostic {
+    let problem = format!("the statement that alters {table} cannot be parsed, so the table's new columns are unknown");
+    let fix = Action::from(Remedy::Skip).note("Consumers then get the table's current rows, but not its changes up to now.");
+    Diagnostic::new(
+        ErrorCode::KafkaDdlResultUnknown,
+        format!("schema change {gtid}"),
+        problem,
+        "",
+        fix,
+    )
+    .with_transaction(&gtid.to_string())
+}

@@ -1,0 +1,254 @@
+//! What a job remembers about its topics, and which of their keys it may delete (docs/algorithms/reconciliation.md#ownership).
+
+use std::collections::BTreeMap;
+
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::job::kafka::{KafkaSink, RecordSpec, ValueModes};
+use peer_schema::table::{RowKind, TableSchema};
+use serde::{Deserialize, Serialize};
+
+use crate::client::cluster::TopicId;
+use crate::format::form::RowOwner;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    pub topics: BTreeMap<String, TopicState>,
+    pub removed: Vec<RemovedTable>,
+    /// The options with which the topics' records were written; `None` if the job is new, or began before format 7.
+    pub encoding: Option<RecordSpec>,
+    /// The GTID of the last statement at which `on_ddl` paused the job, and the number of restarts at that time.
+    pub paused: Option<(String, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TopicState {
+    pub id: TopicId,
+    /// Whether the topic had records before the job's first, and no operator has declared them to be the job's.
+    pub has_earlier_records: bool,
+    /// Whether the job has skipped a `TRUNCATE` or a `DROP` in order to keep the topic's rows.
+    pub keeps_rows: bool,
+    pub accepts_missing_deletes: bool,
+}
+
+/// A table that was dropped or renamed, and whose keys are still in its topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RemovedTable {
+    pub owner: RowOwner,
+    pub rule: RuleFacts,
+    /// See `TableForm::key`.
+    pub key: Option<String>,
+    /// See `Reconciliation` for these two.
+    pub is_requested: bool,
+    pub is_stale: bool,
+}
+
+/// What a table's rule says about the rows of its topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RuleFacts {
+    pub is_merged: bool,
+    pub has_filter: bool,
+    pub skips_deletes: bool,
+}
+
+impl RuleFacts {
+    pub(crate) fn of(table: &TableSchema) -> Self {
+        table.map.as_ref().map_or_else(Self::default, |map| Self {
+            is_merged: map.merge,
+            has_filter: map.filter.is_some(),
+            skips_deletes: map.skip.contains(&RowKind::Delete),
+        })
+    }
+}
+
+/// What becomes of a key that names a table, and that the source does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SurplusKeys {
+    Deleted,
+    /// The job was told to keep deleted rows.
+    Kept,
+    /// The key may be older than the job, and is deleted only after `peer resync`.
+    Unconfirmed,
+    /// The key may belong to another writer.
+    Shared,
+}
+
+impl Ledger {
+    pub(crate) fn topic(&self, name: &str) -> TopicState {
+        self.topics.get(name).copied().unwrap_or_default()
+    }
+
+    /// `has_other_writer` says whether another table, of this job or another, has records with the same name.
+    pub(crate) fn surplus_keys(&self, owner: &RowOwner, rule: RuleFacts, has_other_writer: bool) -> SurplusKeys {
+        let topic = self.topic(&owner.topic);
+        // A record cannot be turned back into a row, so no filter can be evaluated on it.
+        let is_ambiguous = rule.is_merged || has_other_writer || rule.has_filter && topic.has_earlier_records;
+        if rule.skips_deletes || topic.keeps_rows {
+            SurplusKeys::Kept
+        } else if !owner.origin.is_empty() {
+            SurplusKeys::Deleted
+        } else if is_ambiguous {
+            SurplusKeys::Shared
+        } else if topic.has_earlier_records {
+            SurplusKeys::Unconfirmed
+        } else {
+            SurplusKeys::Deleted
+        }
+    }
+
+    pub(crate) fn accepts_missing_deletes(&self, sink: &KafkaSink, topic: &str) -> bool {
+        sink.is_stdout || sink.lists_missing_deletes(topic) || self.topic(topic).accepts_missing_deletes
+    }
+
+    /// Remembers the topics that the job's definition lists, and gives up their stale deletes.
+    pub(crate) fn record_acceptances(&mut self, sink: &KafkaSink) {
+        for name in &sink.missing_deletes {
+            if let Some(topic) = self.topics.get_mut(name) {
+                topic.accepts_missing_deletes = true;
+            }
+        }
+        self.removed
+            .retain(|table| !table.is_stale || !sink.lists_missing_deletes(&table.owner.topic));
+    }
+
+    /// Returns the topics that status lists as lacking deletes.
+    pub(crate) fn exceptions(&self, sink: &KafkaSink) -> Vec<String> {
+        const LISTED_MAX: usize = 100;
+        if sink.lists_missing_deletes("*") {
+            return vec!["*".to_owned()];
+        }
+        let excepted = self
+            .topics
+            .iter()
+            .filter(|(_, topic)| topic.keeps_rows || topic.accepts_missing_deletes);
+        excepted.map(|(name, _)| name.clone()).take(LISTED_MAX).collect()
+    }
+
+    /// Returns the job's options, with each mode that they leave open as the topics' consumers know it.
+    pub(crate) fn resolve(&self, wanted: &RecordSpec, is_new_job: bool) -> RecordSpec {
+        let options = &wanted.debezium;
+        let recorded = self.encoding.as_ref().map(|recorded| &recorded.debezium);
+        let modes = match recorded {
+            None if !is_new_job => ValueModes::default(),
+            // A purged job leaves its encoding behind, because it also leaves its records.
+            Some(recorded) if !is_new_job || (recorded.schemas, recorded.compat) == (options.schemas, options.compat) => {
+                recorded.modes()
+            }
+            _ => options.modes(),
+        };
+        let mut resolved = wanted.clone();
+        resolved.debezium.keep_modes(modes);
+        resolved
+    }
+}
+
+/// Why the job cannot publish every delete that a topic's consumers need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DeleteObstacle {
+    #[error("records of the topic have expired, so the job does not know all keys that consumers have")]
+    Expired,
+    #[error("the job's user lacks the Read permission, so the job does not know which keys consumers have")]
+    Unreadable,
+    #[error("the table's records have no key that identifies a row")]
+    NoKey,
+    #[error("other writers' records have the same table name, so the job does not know which keys are its own")]
+    Shared,
+    #[error("the topic had records before the job began, which may not be the job's")]
+    EarlierRecords,
+}
+
+impl DeleteObstacle {
+    /// Returns the error that pauses the job.
+    pub(crate) fn diagnostic(self, owner: &RowOwner) -> Diagnostic {
+        let table = &owner.table;
+        let instruction = match self {
+            Self::NoKey => "let consumers discard their rows of the table",
+            _ => "let consumers remove the rows that the source no longer has",
+        };
+        let resume = Action::job_command("resume", &["--accept-missing-deletes", &owner.topic]);
+        let alternative = match self {
+            Self::Unreadable => " Or grant Read, and only resume.",
+            _ => "",
+        };
+        Diagnostic::new(
+            ErrorCode::KafkaMissingDeletes,
+            format!("topic {}", owner.topic),
+            format!("consumers may miss deletes for {table}: {self}"),
+            "",
+            Action::manual(instruction)
+                .then(resume)
+                .note(format!("The job then never pauses for this topic again.{alternative}")),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_replication::job::kafka::DecimalMode;
+    use peer_schema::sql::name::TableName;
+
+    use super::*;
+
+    #[test]
+    fn only_keys_that_are_known_to_be_the_jobs_are_deleted() {
+        use SurplusKeys::{Deleted, Kept, Shared, Unconfirmed};
+        let decide = |has_earlier_records, has_origin: bool, rule, has_other_writer| {
+            let owner = RowOwner {
+                topic: "t".into(),
+                table: TableName::new("s", "t"),
+                origin: has_origin.then(|| ("shard".into(), "1".into())).into_iter().collect(),
+                commit_times: Vec::new(),
+            };
+            let mut ledger = Ledger::default();
+            ledger.topics.entry("t".into()).or_default().has_earlier_records = has_earlier_records;
+            ledger.surplus_keys(&owner, rule, has_other_writer)
+        };
+        let plain = RuleFacts::default();
+        let filtered = RuleFacts {
+            has_filter: true,
+            ..plain
+        };
+        assert_eq!(decide(false, false, filtered, false), Deleted);
+        assert_eq!(decide(true, true, filtered, true), Deleted);
+        assert_eq!(decide(true, false, plain, false), Unconfirmed);
+        assert_eq!(decide(true, false, filtered, false), Shared);
+        assert_eq!(decide(false, false, plain, true), Shared);
+        assert_eq!(
+            decide(
+                false,
+                false,
+                RuleFacts {
+                    is_merged: true,
+                    ..plain
+                },
+                false
+            ),
+            Shared
+        );
+        assert_eq!(
+            decide(
+                false,
+                true,
+                RuleFacts {
+                    skips_deletes: true,
+                    ..plain
+                },
+                false
+            ),
+            Kept
+        );
+    }
+
+    #[test]
+    fn job_keeps_the_modes_with_which_it_has_written() {
+        let unset = RecordSpec::new("p");
+        let decimal = |ledger: &Ledger, spec, is_new| ledger.resolve(spec, is_new).debezium.modes().decimal;
+        let mut ledger = Ledger::default();
+        assert_eq!(decimal(&ledger, &unset, true), DecimalMode::String);
+        assert_eq!(decimal(&ledger, &unset, false), DecimalMode::Precise);
+        ledger.encoding = Some(ledger.resolve(&unset, false));
+        assert_eq!(decimal(&ledger, &unset, true), DecimalMode::Precise);
+        let mut chosen = unset.clone();
+        chosen.debezium.decimal = Some(DecimalMode::Double);
+        assert_eq!(decimal(&ledger, &chosen, false), DecimalMode::Double);
+    }
+}

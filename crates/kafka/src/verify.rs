@@ -1,0 +1,323 @@
+//! The topic's side of `peer verify` (docs/algorithms/reconciliation.md#verify). `actors::verify::topics` supplies the source's side.
+//!
+//! Nothing here writes to Kafka or disturbs the job's owner.
+
+use peer_flow::disk::SpillFolder;
+use peer_replication::apply::RowDisplay;
+use peer_replication::job::JobSpec;
+use peer_replication::job::kafka::KafkaSink;
+use peer_replication::stream::Progress;
+use peer_replication::verify::DifferenceKind;
+use peer_schema::row::Row;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::{SchemaId, TableSchema};
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use crate::client::cluster::KafkaClient;
+use crate::client::error::ClientError;
+use crate::connection::KafkaConnector;
+use crate::error::KafkaError;
+pub use crate::fold::FoundRows;
+use crate::fold::{FoldedKeys, FoundRow, KeyId, KeyState, RowHasher, RowMatch, TopicFold};
+use crate::format::encoder::Encoder;
+use crate::format::error::FormatError;
+use crate::format::form::{RowOwner, TableForm};
+use crate::format::record::{ChunkPosition, Record, RecordSource};
+use crate::format::stored::{self, Content};
+use crate::meta_topic;
+use crate::state::ledger::{Ledger, SurplusKeys};
+use crate::state::writers::TopicWriters;
+
+/// A job's topics, and what its meta topic said about them at one moment.
+#[derive(Debug)]
+pub struct JobTopics {
+    client: KafkaClient,
+    /// The job's sink, with the encoding in which the topics are written.
+    sink: KafkaSink,
+    progress: Progress,
+    ledger: Ledger,
+}
+
+impl JobTopics {
+    pub async fn read(connector: &KafkaConnector) -> Result<Self, KafkaError> {
+        let client = connector.connect().await?;
+        let mut sink = connector.sink().clone();
+        let content = meta_topic::read(&client, &sink).await?;
+        let ((progress, _), ledger) = (content.progress()?, content.ledger()?);
+        sink.records = ledger.resolve(&sink.records, progress.is_fresh());
+        Ok(Self {
+            client,
+            sink,
+            progress,
+            ledger,
+        })
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub fn sink(&self) -> &KafkaSink {
+        &self.sink
+    }
+
+    /// Returns the dropped and renamed tables whose keys have yet to be deleted, each with whether the job has given that up.
+    pub fn removed_tables(&self) -> impl Iterator<Item = (&TableName, bool)> {
+        self.ledger.removed.iter().map(|table| (&table.owner.table, table.is_stale))
+    }
+
+    /// Folds the topic of one table; `None` if the table's records have no key that identifies a row.
+    pub async fn load(
+        &self,
+        table: &TableSchema,
+        is_written_by_other_job: impl Fn(&TableName) -> bool,
+        spill: SpillFolder,
+    ) -> Result<Option<TopicRows>, KafkaError> {
+        let records = &self.sink.records;
+        let form = TableForm::new(records, table).map_err(|error| error.diagnostic(&self.sink))?;
+        if form.key.is_none() {
+            return Ok(None);
+        }
+        let owner = RowOwner::new(records, table);
+        let surplus = TopicWriters::new(&self.progress.tables, is_written_by_other_job).surplus_keys(&self.ledger, &owner, table);
+        let topic = std::slice::from_ref(&owner.topic);
+        if self
+            .client
+            .describe_topics(topic)
+            .await?
+            .values()
+            .any(|facts| !facts.is_readable)
+        {
+            let problem = format!("the user lacks the Read permission on topic `{}`", owner.topic);
+            return Err(ClientError::Denied(problem.into()).into());
+        }
+        let extents = self.client.extents(topic).await?;
+        let has_expired_records = extents.values().flatten().any(|offsets| offsets.start > 0);
+        let keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?;
+        let fold = TopicFold::new(Some(self.client.clone()), keys, extents);
+        fold.load().await?;
+        Ok(Some(TopicRows {
+            fold,
+            owner,
+            key_fields: form.key_fields,
+            owns_all_keys: matches!(surplus, SurplusKeys::Deleted | SurplusKeys::Unconfirmed),
+            has_expired_records,
+        }))
+    }
+}
+
+/// The key and the digest of the record that a row of the source would get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordDigest {
+    id: KeyId,
+    digest: u64,
+}
+
+impl RecordDigest {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (id, digest) = text.split_once('.')?;
+        Some(Self {
+            id: KeyId::new(u128::from_str_radix(id, 16).ok()?)?,
+            digest: u64::from_str_radix(digest, 16).ok()?,
+        })
+    }
+
+    /// Identifies the record key, as [`TopicRow::key_id`] does.
+    pub fn key_id(self) -> [u8; 16] {
+        self.id.get().to_le_bytes()
+    }
+}
+
+/// Returns the text of a [`RecordDigest`] for each row, which has the target's form.
+///
+/// # Errors
+/// The job could not publish one of the rows.
+pub fn digest_rows(
+    spec: &JobSpec,
+    sink: &KafkaSink,
+    table: &TableSchema,
+    rows: &[Row],
+    salt: u64,
+) -> Result<Vec<String>, KafkaError> {
+    let hasher = RowHasher {
+        format: sink.records.format,
+        salt,
+    };
+    let owner = RowOwner::new(&sink.records, table);
+    let mut digests = Vec::new();
+    encode(spec, sink, table, rows, |record| {
+        digests.push(
+            hasher
+                .record(&owner, record)
+                .map_or_else(String::new, |(id, digest)| format!("{id:x}.{digest:x}")),
+        );
+    })?;
+    Ok(digests)
+}
+
+/// Returns the columns of each row as its record has them.
+///
+/// # Errors
+/// Same as [`digest_rows`].
+pub fn display_rows(spec: &JobSpec, sink: &KafkaSink, table: &TableSchema, rows: &[Row]) -> Result<Vec<RowDisplay>, KafkaError> {
+    let mut displayed = Vec::new();
+    encode(spec, sink, table, rows, |record| {
+        let change = stored::read(sink.records.format, record.key.as_deref(), record.value.as_deref()).pop();
+        displayed.push(match change.map(|change| change.content) {
+            Some(Content::Row { row, .. }) => display(row.get()),
+            _ => RowDisplay::default(),
+        });
+    })?;
+    Ok(displayed)
+}
+
+fn encode(
+    spec: &JobSpec,
+    sink: &KafkaSink,
+    table: &TableSchema,
+    rows: &[Row],
+    mut visit: impl FnMut(&Record),
+) -> Result<(), KafkaError> {
+    let mut encoding = || {
+        let mut encoder = Encoder::new(&sink.records, &[table.on_target().into_owned()])?.exact(&spec.accept)?;
+        let mut records = Vec::new();
+        for row in rows.chunks(1) {
+            encoder.chunk(
+                SchemaId(0),
+                row,
+                ChunkPosition::default(),
+                &RecordSource::default(),
+                &mut records,
+            )?;
+            records.drain(..).for_each(|record| visit(&record));
+        }
+        Ok(())
+    };
+    encoding().map_err(|error: FormatError| error.diagnostic(sink).into())
+}
+
+/// Any value that a JSON parser might round or reorder is shown as its text.
+fn display(row: &str) -> RowDisplay {
+    let value = |text: &str| match serde_json::from_str(text) {
+        Ok(string @ Value::String(_)) => string,
+        Ok(scalar @ (Value::Null | Value::Bool(_))) => scalar,
+        Ok(Value::Number(number)) if !number.is_f64() => number.into(),
+        _ => text.into(),
+    };
+    RowDisplay(
+        stored::fields(row)
+            .into_iter()
+            .map(|(name, raw)| (name, value(raw.get())))
+            .collect(),
+    )
+}
+
+/// The rows of one table in its topic.
+#[derive(Debug)]
+pub struct TopicRows {
+    fold: TopicFold,
+    owner: RowOwner,
+    key_fields: Vec<String>,
+    /// Whether a key that the source lacks is a difference.
+    pub owns_all_keys: bool,
+    /// Whether consumers may have keys that the topic no longer has.
+    pub has_expired_records: bool,
+}
+
+/// A row of the topic that differs from the source.
+#[derive(Debug)]
+pub struct TopicRow {
+    pub key_id: [u8; 16],
+    /// Whether the source lacks the key.
+    pub is_extra: bool,
+    pub key: RowDisplay,
+    pub values: RowDisplay,
+}
+
+impl TopicRows {
+    pub fn topic(&self) -> &str {
+        &self.owner.topic
+    }
+
+    /// Returns the seed with which the source must hash its rows.
+    pub fn salt(&self) -> u64 {
+        self.fold.keys().hasher().salt
+    }
+
+    /// Returns the fields that are never compared.
+    pub fn ignored_fields(&self) -> &[String] {
+        &self.owner.commit_times
+    }
+
+    /// Reads the records that the job has published since the last call.
+    pub async fn catch_up(&self) -> Result<(), KafkaError> {
+        self.fold.catch_up(self.topic()).await
+    }
+
+    /// Compares a row of the source. Returns `None` if it is equal, or if the job has published its key since the topic was loaded,
+    /// because that record comes from the source's log.
+    pub fn compare(&self, row: RecordDigest) -> Result<Option<DifferenceKind>, KafkaError> {
+        let mut keys = self.fold.keys();
+        let kind = match keys.compare(row.id, row.digest)? {
+            RowMatch::Equal => return Ok(None),
+            RowMatch::Missing => DifferenceKind::Missing,
+            RowMatch::Different => DifferenceKind::Different,
+        };
+        Ok((!matches!(keys.state(row.id)?, Some(KeyState::Fresh | KeyState::Deleted))).then_some(kind))
+    }
+
+    /// Has [`Self::find_differing`] find the topic's row with this key.
+    pub fn request_row(&self, row: RecordDigest) -> Result<(), KafkaError> {
+        self.fold.keys().set_state(row.id, KeyState::Different)
+    }
+
+    /// Returns how many keys no row of the source has matched, and how many requested rows have not been found.
+    pub fn remaining(&self) -> (u64, u64) {
+        let keys = self.fold.keys();
+        let extra = if self.owns_all_keys {
+            keys.count(0, KeyState::Unmatched)
+        } else {
+            0
+        };
+        (extra, keys.count(0, KeyState::Different))
+    }
+
+    /// Reads the topic again, and sends the requested and the extra rows in batches, until the receiver is dropped.
+    pub async fn find_differing(&self, found: mpsc::Sender<FoundRows>) -> Result<(), KafkaError> {
+        self.fold.find_rows(&[0], self.wanted_states(), found).await
+    }
+
+    fn wanted_states(&self) -> &'static [KeyState] {
+        if self.owns_all_keys {
+            &[KeyState::Unmatched, KeyState::Different]
+        } else {
+            &[KeyState::Different]
+        }
+    }
+
+    /// Returns the rows of a batch that have not been returned before.
+    pub fn take(&self, found: FoundRows) -> Result<Vec<TopicRow>, KafkaError> {
+        let states = self.wanted_states();
+        let mut keys = self.fold.keys();
+        let mut rows = Vec::new();
+        for FoundRow { id, row, .. } in found.0 {
+            let Some(state) = keys.state(id)?.filter(|state| states.contains(state)) else {
+                continue;
+            };
+            keys.set_state(id, KeyState::Matched)?;
+            let values = display(&row);
+            let key = self
+                .key_fields
+                .iter()
+                .filter_map(|field| values.0.iter().find(|(name, _)| name == field));
+            rows.push(TopicRow {
+                key_id: id.get().to_le_bytes(),
+                is_extra: state == KeyState::Unmatched,
+                key: RowDisplay(key.cloned().collect()),
+                values,
+            });
+        }
+        Ok(rows)
+    }
+}
