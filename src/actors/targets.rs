@@ -50,7 +50,12 @@ pub(crate) fn other_writers(jobs: &JobTable) -> OtherWriters {
         let view = table.borrow().clone();
         view.records()
             .filter(|record| record.is_alive())
-            .filter_map(|record| record.job_spec())
+            .filter_map(|record| {
+                Some((
+                    record.job_spec()?,
+                    record.claim.as_ref().map(|claim| claim.target_uuid.clone()),
+                ))
+            })
             .collect()
     })
 }

@@ -56,7 +56,7 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
     let records = until("the last row is published", || {
         Some(cluster.read_topic("{}.{}.t")).filter(|records| records.iter().any(|record| record.key["id"] == 7))
     });
-    let published: Vec<_> = fold(&records).iter().map(|row| row["id"].parse().unwrap()).sorted().collect();
+    let published: Vec<u32> = fold(&records).iter().map(|row| row["id"].parse().unwrap()).sorted().collect();
     let mut rows = read(&cluster, source, table).unwrap();
     if tenancy.occupancy == Occupancy::Shards {
         rows.extend(read(&cluster, source, "{}.s").unwrap());

@@ -23,8 +23,13 @@ impl Consumer {
         let Some(values) = record["data"][0].as_object() else {
             return Ok(());
         };
-        let rows = self.tables.entry(format!("{}.{}", text("database"), text("table"))).or_default();
-        let id = record["data"][0]["id"].as_str().ok_or_else(|| format!("record without an id: {record}"))?;
+        let rows = self
+            .tables
+            .entry(format!("{}.{}", text("database"), text("table")))
+            .or_default();
+        let id = record["data"][0]["id"]
+            .as_str()
+            .ok_or_else(|| format!("record without an id: {record}"))?;
         match text("type") {
             "DELETE" => rows.remove(id),
             _ => rows.insert(id.to_owned(), without_nulls(values.clone())),

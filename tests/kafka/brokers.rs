@@ -79,7 +79,7 @@ fn only_new_topics_with_keys_are_compacted() {
     assert!(
         ["{}.{}.bag", "{}.{}.old", "{}"]
             .iter()
-            .all(|topic| !settings(topic).contains("compact")),
+            .all(|topic| !settings(topic).contains("=compact")),
         "{described}"
     );
     assert!(settings("peer.{}").contains("segment.bytes=52428800"));

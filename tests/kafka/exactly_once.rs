@@ -81,7 +81,7 @@ fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
     let topic = cluster.expand("{}.{}.t");
     cluster
         .runtime
-        .block_on(other.send(&topic.as_str().into(), 0, None, Some("1".into()), Vec::new()))
+        .block_on(other.send(&topic.as_str().into(), 0, Some("1".into()), Some("1".into()), Vec::new()))
         .unwrap();
     until("the broker has that record", || {
         first_segment(cluster).metadata().ok().filter(|file| file.len() > 0)
@@ -420,10 +420,12 @@ fn deleted_meta_topic_stops_the_job_until_it_is_resynchronized() {
     cluster.await_failure("PEER1324");
     assert_eq!(cluster.read_topic("{}.{}.t").len(), 10);
     cluster.run_suggested_commands();
-    cluster.records("t", 20);
+    cluster.await_up_to_date();
+    cluster.records("t", 10);
     cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.insert_rows(11, 11);
     cluster.start_kafka_job("");
-    cluster.records("t", 30);
+    cluster.records("t", 11);
 }
 
 #[test]
@@ -440,9 +442,9 @@ fn job_with_purged_logs_continues_with_a_new_snapshot() {
     cluster.purge_source_logs();
     cluster.job_command("resume");
     cluster.run_suggested_commands();
-    cluster.records("t", 30);
+    cluster.records("t", 20);
     cluster.insert_rows(21, 21);
-    cluster.records("t", 31);
+    cluster.records("t", 21);
 }
 
 #[test]
@@ -453,7 +455,7 @@ fn resynced_table_still_publishes_its_deletes() {
     cluster.start_kafka_job("debezium.tombstones = false");
     cluster.job_command("pause");
     cluster.await_state("paused");
-    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT DEFAULT 1"]);
     cluster.try_cli(&["resync", "{}", "--table", "{}.t", "--yes"]).unwrap();
     cluster.job_command("resume");
     let operations = cluster

@@ -138,3 +138,51 @@ fn topic_that_the_job_may_not_read_pauses_it() {
     cluster.job_command("resume");
     cluster.assert_topic_equal("t");
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p15_slice_does_not_delete_the_keys_of_a_purged_job_with_another_broker_address() {
+    let mut cluster = with_shards("purgedslice", "table = 't'\nwhere = 'id < 100'");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (200, 'other')"]);
+    cluster.start_kafka_job("");
+    cluster.job.sink = cluster.job.sink.replace("127.0.0.1", "localhost");
+    cluster.cli(&["submit", &other_job(&cluster, "table = 't'\nwhere = 'id >= 100'"), "--wait"]);
+    cluster.await_status("the job knows the other", |_| {
+        cluster.peers.any().log().contains("another job writes")
+    });
+    cluster.cli(&["purge", "other", "--yes"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD n INT DEFAULT 1"]);
+    cluster.await_up_to_date();
+    assert_eq!(cluster.consumed_column("t", "id"), ["1", "200"]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn filtered_job_that_is_submitted_again_does_not_hide_missing_deletes() {
+    let cluster = with_shards("again", "table = 't'\nwhere = 'id < 100'");
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.on_source(&["DELETE FROM {}.t"]);
+    cluster.cli(&["submit", &cluster.kafka_job_file("")]);
+    PrintedFix::await_for(&cluster, "PEER1513")
+        .follow("let consumers remove", || ())
+        .recover(&cluster);
+    let output = cluster.peers.any().cli(&["verify", &cluster.job.name]);
+    assert!(
+        !output.status.success() && String::from_utf8_lossy(&output.stdout).contains("further keys"),
+        "{output:?}"
+    );
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn table_that_is_created_over_earlier_records_is_stale() {
+    let cluster = with_shards("created", "");
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.on_source(&["DROP TABLE {}.u"]);
+    cluster.start_kafka_job("");
+    cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
+    PrintedFix::await_for(&cluster, "PEER1514").recover(&cluster);
+    cluster.assert_topic_equal("u");
+}

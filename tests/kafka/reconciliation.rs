@@ -258,7 +258,7 @@ fn peer1513_expired_records_pause_the_job_once() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn peer1506_replaced_topic_stops_the_job() {
+fn replaced_topic_stops_the_job() {
     let cluster = with_rows("replaced", 10);
     cluster.start_kafka_job("");
     let topic = cluster.expand("{}.{}.t");
@@ -443,4 +443,55 @@ fn consumer_of_the_guide_ends_with_the_rows_of_the_source() {
         assert_eq!(consumer.0.try_wait().unwrap(), None);
         (python(&query).output().unwrap().stdout.trim_ascii() == expected.as_bytes()).then_some(())
     });
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn rows_that_a_reorganized_partition_drops_are_deleted() {
+    let cluster = TestCluster::builder("reorganized").kafka(Broker::shared()).build();
+    cluster.on_source(&["ALTER TABLE {}.t PARTITION BY LIST (id) (PARTITION p VALUES IN (1, 2, 3))"]);
+    cluster.insert_rows(1, 3);
+    cluster.start_kafka_job("");
+    cluster.on_source(&["ALTER TABLE {}.t REORGANIZE PARTITION p INTO (PARTITION p VALUES IN (1, 2))"]);
+    cluster.assert_topic_equal("t");
+    assert_eq!(cluster.consumed_column("t", "id"), ["1", "2"]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn limit_counts_only_the_keys_that_remain() {
+    let cluster = with_rows("shrunk", 60);
+    cluster.start_kafka_job("auto_resync_rows = 20");
+    cluster.on_source(&["DELETE FROM {}.t WHERE id > 5", "TRUNCATE {}.t"]);
+    cluster.assert_topic_equal("t");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn change_of_key_resumes_after_a_kill() {
+    let mut cluster = with_rows("rekeykill", 20_000);
+    cluster.start_kafka_job("[link]\nrate = '500 kB/s'");
+    cluster.on_source(&["ALTER TABLE {}.t DROP PRIMARY KEY, ADD PRIMARY KEY (id, v(9))"]);
+    cluster.await_status("some rows have their new key", |status| {
+        status["copy"]["tables_detail"][0]["resync"]["written"].as_u64() > Some(0)
+    });
+    cluster.peers.restart_all();
+    cluster.assert_topic_equal("t");
+    // Each row was copied, deleted with a tombstone, and published once more.
+    assert_eq!(cluster.read_topic("{}.{}.t").len(), 80_000);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn update_of_the_name_on_the_target_moves_the_rows() {
+    let mut cluster = with_rows("moved", 3);
+    cluster.job.table_rule = "table = 't'";
+    cluster.start_kafka_job("");
+    cluster.job.table_rule = "table = 't'\nto.table = 'u'";
+    cluster.cli(&["submit", "--update", &cluster.kafka_job_file("")]);
+    until("the new topic has the rows", || {
+        (cluster.consumed("u").len() == 3).then_some(())
+    });
+    cluster.await_up_to_date();
+    assert_eq!(cluster.consumed("t"), []);
 }

@@ -108,3 +108,22 @@ fn key_columns_must_identify_a_row_and_may_change() {
     assert_eq!(keys, json!([{"id": 1}, {"hash": 7, "id": 1}]));
     cluster.assert_topic_equal("t");
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn job_that_has_lost_its_meta_topic_asks_for_its_encoding() {
+    let cluster = with_row("lostmeta");
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["stop", "{}", "--fence"]).unwrap();
+    cluster
+        .broker()
+        .script("tool", &["topics", "--delete", "--topic", &cluster.expand("peer[.]{}")]);
+    cluster.job_command("resume");
+    cluster.await_error("PEER1324");
+    cluster.try_cli(&["resync", "{}", "--yes"]).unwrap();
+    let modes = "debezium = { decimal = 'string', unsigned = 'number', time = 'string' }";
+    PrintedFix::await_for(&cluster, "PEER1507")
+        .edit("as consumers expect", cluster.kafka_job_file(modes))
+        .recover(&cluster);
+    cluster.records("t", 1);
+}

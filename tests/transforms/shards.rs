@@ -384,9 +384,12 @@ fn kafka_records_have_the_origin_in_their_key_and_masked_values() {
     cluster.start_kafka_job("key_columns = { \"{}.t\" = [\"id\"] }\ndebezium.truncates = true");
     cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t2 VALUES (1, 'xyz')"]);
     cluster.await_applied();
-    let records = cluster.records("t", 2);
+    cluster.await_up_to_date();
+    assert_eq!(cluster.consumed_column("t", "shard"), ["t2"]);
+    let records = cluster.records("t", 4);
     let shown = records
         .iter()
+        .filter(|record| record.value["after"].is_object())
         .map(|record| format!("{} {}", record.key, record.value["after"]["v"]));
     assert_eq!(
         shown.map(|line| line.replace('"', "")).sorted().collect_vec(),

@@ -9,8 +9,8 @@ use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
-use crate::support::consumer::fold;
 use crate::support::compare::difference;
+use crate::support::consumer::fold;
 use crate::support::peers::binary_under_test;
 use crate::support::wait::{Pending, has_applied, until};
 use crate::upgrade::archive::Archive;
@@ -436,11 +436,20 @@ pub fn assert_topic_is_equal(archive: &Archive, broker: &Broker) {
 
 /// The job has never set `time`, whose default was a number of days. Every row is repaired, because the statement logs none.
 fn assert_topic_keeps_its_encoding(archive: &Archive, broker: &Broker) {
-    archive.sql("source", "DELETE FROM logs.t WHERE id > 3; ALTER TABLE logs.t ADD day DATE DEFAULT '1970-01-08'");
+    archive.sql(
+        "source",
+        "DELETE FROM logs.t WHERE id > 3; ALTER TABLE logs.t ADD day DATE DEFAULT '1970-01-08'",
+    );
     until("a consumer has the new column", || {
-        let rows = fold(&archive.runtime.block_on(broker.read(&format!("topic-{}.logs.t", archive.commit))));
+        let rows = fold(
+            &archive
+                .runtime
+                .block_on(broker.read(&format!("topic-{}.logs.t", archive.commit))),
+        );
         let days: Vec<_> = rows.iter().map(|row| row.get("day").map(String::as_str)).collect();
-        (days == [Some("7"); 3]).then_some(()).ok_or_else(|| Pending::seen(format!("{rows:?}")))
+        (days == [Some("7"); 3])
+            .then_some(())
+            .ok_or_else(|| Pending::seen(format!("{rows:?}")))
     });
 }
 

@@ -10,7 +10,7 @@ const REPLICAS: &str = "transaction.state.log.replication.factor";
 const MIN_IN_SYNC: &str = "transaction.state.log.min.isr";
 
 pub(crate) async fn require_version(client: &KafkaClient) -> Result<(), KafkaError> {
-    match client.outdated_broker().await {
+    match client.brokers.outdated().await {
         None => Ok(()),
         Some(address) => Err(KafkaError::refused(
             ErrorCode::KafkaUnsuitableBroker,
@@ -24,8 +24,8 @@ pub(crate) async fn require_version(client: &KafkaClient) -> Result<(), KafkaErr
 /// Without this check, a producer only times out.
 pub(crate) async fn require_transactions(client: &KafkaClient) -> Result<(), KafkaError> {
     let brokers = client.broker_count() as i64;
-    let settings = client.broker_settings().await?;
-    let Some(problem) = transaction_problem(settings, brokers, client.lacks_transaction_log().await?) else {
+    let settings = client.brokers.settings().await?;
+    let Some(problem) = transaction_problem(settings, brokers, client.brokers.lack_transaction_log().await?) else {
         return Ok(());
     };
     let (replicas, in_sync) = if brokers >= 3 { (3, 2) } else { (brokers, 1) };

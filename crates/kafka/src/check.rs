@@ -11,6 +11,7 @@ use peer_flow::login::checks::check_secret;
 use peer_replication::check::finding::Check;
 use peer_replication::check::{CheckRequest, TableFacts, overlap};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::job::Risk;
 use peer_replication::job::database::TlsMode;
 use peer_replication::job::database::is_loopback;
 use peer_replication::job::kafka::KafkaSink;
@@ -100,11 +101,14 @@ impl ClusterCheck<'_> {
         }
         self.findings
             .extend(overlap::findings(&tables, &self.question.writers, &self.question.visible));
+        // The facts do not say which column is an origin, so a shard's key is checked only when the job starts.
+        let mut accepted = self.question.spec.accept.clone();
+        accepted.extend(tables.iter().any(|table| table.rows.has_origin()).then_some(Risk::SharedKeys));
         let encoder = Encoder::new(
             &self.sink.records,
             &source.tables.iter().map(TableFacts::on_target).collect::<Vec<_>>(),
         )
-        .and_then(|encoder| encoder.exact(&self.question.spec.accept));
+        .and_then(|encoder| encoder.exact(&accepted));
         let encoder = self.note(encoder.map_err(|error| error.diagnostic(self.sink).into()))?;
         for (table, found, fix) in encoder.warnings() {
             self.warn(

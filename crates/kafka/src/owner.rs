@@ -60,7 +60,7 @@ impl FencedWriter {
         writer.commit(records).await?;
         let (mut progress, split) = writer.content().progress()?;
         // What the previous owner had read of the topics is gone.
-        for row in progress.copy.iter_mut().filter(|row| row.is_reconciling()) {
+        for row in progress.copy.iter_mut().filter(|row| row.needs_fold()) {
             row.reconciliation.is_deferred = true;
         }
         Ok(Self {

@@ -10,13 +10,14 @@ use peer_replication::job::Risk;
 use peer_replication::job::kafka::KafkaSink;
 use peer_schema::table::TableSchema;
 
-use crate::client::cluster::{KafkaClient, TopicId};
+use crate::client::cluster::KafkaClient;
 use crate::connection::producer_settings;
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::record::Record;
 use crate::record_writer::RecordWriter;
+use crate::state::ledger::TopicId;
 use crate::topics::{self, ClusterDefaults, RequiredTopic, WrittenTopics};
 
 /// Bytes of a topic's size limit that are reserved for the batch header and compression framing. A further 1/512 of the limit is

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use peer_flow::disk::SpillFolder;
 use peer_replication::job::kafka::RecordFormat;
-use peer_replication::stream::{Reconciliation, RowEffect};
+use peer_replication::stream::{RowEffect, TopicRepair};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::RowKind;
 use tokio::sync::mpsc;
@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 use crate::client::cluster::KafkaClient;
 use crate::client::partition_reader::TopicExtent;
 use crate::error::KafkaError;
-use crate::fold::{FoldedKeys, FoundRow, FoundRows, KeyState, RowMatch, TopicFold};
-use crate::format::form::RowOwner;
+use crate::fold::{FoldState, FoldedKeys, FoundRow, FoundRows, RowMatch, TopicFold};
+use crate::format::row_owner::RowOwner;
 use crate::state::ledger::SurplusKeys;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) enum Phase {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberState {
+pub(crate) enum RoundMemberState {
     Open,
     /// All rows of the source have been compared.
     Compared,
@@ -42,24 +42,23 @@ pub(crate) enum MemberState {
 
 /// A table that takes part in a round. Its index is also that of its owner in the fold.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct RoundMember {
     /// The table's name on the source; `None` if it was dropped or renamed.
     pub table: Option<TableName>,
     pub owner: RowOwner,
-    pub plan: Reconciliation,
+    pub plan: TopicRepair,
     pub surplus: SurplusKeys,
     /// The kinds of change that the table's rule skips.
     pub skipped: Vec<RowKind>,
-    pub state: MemberState,
+    pub state: RoundMemberState,
 }
 
-impl Member {
+impl RoundMember {
     /// Whether a row of the source is published.
     pub(crate) fn publishes(&self, found: RowMatch) -> bool {
         let is_wanted = |kind| self.plan.is_requested || !self.skipped.contains(&kind);
         match found {
-            // The delete of the row's old key may have followed its last record.
-            RowMatch::Equal => self.plan.effect == RowEffect::Keys,
+            RowMatch::Equal => false,
             RowMatch::Missing => !self.plan.is_partial && is_wanted(RowKind::Insert),
             RowMatch::Different => is_wanted(RowKind::Update),
         }
@@ -69,8 +68,8 @@ impl Member {
     pub(crate) fn is_swept_in(&self, phase: Phase) -> bool {
         let is_retired = self.table.is_none() || self.plan.effect == RowEffect::Keys;
         let is_due = match phase {
-            Phase::Retiring => self.state == MemberState::Open && is_retired,
-            Phase::Sweeping => self.state == MemberState::Compared,
+            Phase::Retiring => self.state == RoundMemberState::Open && is_retired,
+            Phase::Sweeping => self.state == RoundMemberState::Compared,
             Phase::Loading | Phase::Comparing => false,
         };
         is_due && self.surplus == SurplusKeys::Deleted
@@ -87,12 +86,14 @@ pub(crate) enum RoundEvent {
 
 #[derive(Debug)]
 pub(crate) struct Round {
-    pub members: Vec<Member>,
+    pub members: Vec<RoundMember>,
     pub fold: TopicFold,
     pub phase: Phase,
     /// Holds at most one task, which ends when the round is dropped.
     reading: JoinSet<Result<(), KafkaError>>,
     surplus: Option<mpsc::Receiver<FoundRows>>,
+    /// The number of calls to `next_topic`.
+    turn: usize,
 }
 
 impl Round {
@@ -100,12 +101,12 @@ impl Round {
     pub(crate) fn begin(
         client: Option<KafkaClient>,
         format: RecordFormat,
-        members: Vec<Member>,
+        members: Vec<RoundMember>,
         extents: BTreeMap<String, TopicExtent>,
         keys_max: u64,
         spill: SpillFolder,
     ) -> Result<Self, KafkaError> {
-        let limited = |member: &Member| {
+        let limited = |member: &RoundMember| {
             (
                 member.owner.clone(),
                 if member.plan.is_requested { u64::MAX } else { keys_max },
@@ -125,6 +126,7 @@ impl Round {
             phase: Phase::Loading,
             reading,
             surplus: None,
+            turn: 0,
         })
     }
 
@@ -135,12 +137,12 @@ impl Round {
         let (sender, receiver) = mpsc::channel(1);
         let fold = self.fold.clone();
         self.reading
-            .spawn(async move { fold.find_rows(&owners, &[KeyState::Unmatched], sender).await });
+            .spawn(async move { fold.find_rows(&owners, &[FoldState::Unmatched], sender).await });
         self.surplus = Some(receiver);
     }
 
     /// Returns the members whose keys the current phase deletes, with their indexes.
-    pub(crate) fn swept(&self) -> impl Iterator<Item = (usize, &Member)> {
+    pub(crate) fn swept(&self) -> impl Iterator<Item = (usize, &RoundMember)> {
         self.members
             .iter()
             .enumerate()
@@ -149,15 +151,23 @@ impl Round {
 
     /// Returns the index of a table that waits for its chunks.
     pub(crate) fn comparing(&self, table: &TableName) -> Option<usize> {
-        let is_open = |member: &Member| member.state == MemberState::Open && member.table.as_ref() == Some(table);
+        let is_open = |member: &RoundMember| member.state == RoundMemberState::Open && member.table.as_ref() == Some(table);
         self.members
             .iter()
             .position(is_open)
             .filter(|_| self.phase == Phase::Comparing)
     }
 
+    /// Returns the topics of the remaining members in turn.
+    pub(crate) fn next_topic(&mut self) -> Option<String> {
+        self.turn += 1;
+        let remaining = self.members.iter().filter(|member| member.state != RoundMemberState::Left);
+        let index = self.turn.checked_rem(remaining.clone().count())?;
+        remaining.map(|member| member.owner.topic.clone()).nth(index)
+    }
+
     pub(crate) fn has_open_members(&self) -> bool {
-        self.members.iter().any(|member| member.state == MemberState::Open)
+        self.members.iter().any(|member| member.state == RoundMemberState::Open)
     }
 
     /// Waits for the background task; for ever if there is none. Cancel-safe.

@@ -10,10 +10,11 @@ use peer_replication::job::Risk;
 use peer_replication::job::kafka::{KafkaSink, MESSAGE_BYTES_DEFAULT, commands};
 
 use crate::client::brokers::BrokerSettings;
-use crate::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts, TopicId};
+use crate::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts};
 use crate::client::error::ClientError;
 use crate::error::KafkaError;
 use crate::format::record::TopicUse;
+use crate::state::ledger::TopicId;
 
 /// Settings of the meta topic. The segment size is the smallest that Confluent Cloud accepts.
 const META_CONFIG: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("segment.bytes", "52428800")];
@@ -41,7 +42,7 @@ pub(crate) struct ClusterDefaults {
 
 impl ClusterDefaults {
     pub(crate) async fn read(client: &KafkaClient) -> Result<Self, KafkaError> {
-        Ok(Self::new(client.broker_count(), client.broker_settings().await?))
+        Ok(Self::new(client.broker_count(), client.brokers.settings().await?))
     }
 
     /// Returns defaults without asking a broker, for a topic that exists.

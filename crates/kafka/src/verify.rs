@@ -19,12 +19,12 @@ use crate::client::error::ClientError;
 use crate::connection::KafkaConnector;
 use crate::error::KafkaError;
 pub use crate::fold::FoundRows;
-use crate::fold::{FoldedKeys, FoundRow, KeyId, KeyState, RowHasher, RowMatch, TopicFold};
+use crate::fold::{FoldState, FoldedKeys, FoundRow, KeyId, RecordHasher, RowMatch, TopicFold};
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
-use crate::format::form::{RowOwner, TableForm};
 use crate::format::record::{ChunkPosition, Record, RecordSource};
-use crate::format::stored::{self, Content};
+use crate::format::row_owner::RowOwner;
+use crate::format::stored::{self, RecordContent};
 use crate::meta_topic;
 use crate::state::ledger::{Ledger, SurplusKeys};
 use crate::state::writers::TopicWriters;
@@ -75,7 +75,7 @@ impl JobTopics {
         spill: SpillFolder,
     ) -> Result<Option<TopicRows>, KafkaError> {
         let records = &self.sink.records;
-        let form = TableForm::new(records, table).map_err(|error| error.diagnostic(&self.sink))?;
+        let form = Encoder::form_of(records, table).map_err(|error| error.diagnostic(&self.sink))?;
         if form.key.is_none() {
             return Ok(None);
         }
@@ -102,6 +102,7 @@ impl JobTopics {
             owner,
             key_fields: form.key_fields,
             owns_all_keys: matches!(surplus, SurplusKeys::Deleted | SurplusKeys::Unconfirmed),
+            is_shared: matches!(surplus, SurplusKeys::Shared | SurplusKeys::Unattributed),
             has_expired_records,
         }))
     }
@@ -140,7 +141,7 @@ pub fn digest_rows(
     rows: &[Row],
     salt: u64,
 ) -> Result<Vec<String>, KafkaError> {
-    let hasher = RowHasher {
+    let hasher = RecordHasher {
         format: sink.records.format,
         salt,
     };
@@ -165,7 +166,7 @@ pub fn display_rows(spec: &JobSpec, sink: &KafkaSink, table: &TableSchema, rows:
     encode(spec, sink, table, rows, |record| {
         let change = stored::read(sink.records.format, record.key.as_deref(), record.value.as_deref()).pop();
         displayed.push(match change.map(|change| change.content) {
-            Some(Content::Row { row, .. }) => display(row.get()),
+            Some(RecordContent::Row { row, .. }) => display(row.get()),
             _ => RowDisplay::default(),
         });
     })?;
@@ -221,6 +222,8 @@ pub struct TopicRows {
     key_fields: Vec<String>,
     /// Whether a key that the source lacks is a difference.
     pub owns_all_keys: bool,
+    /// Whether such a key may be either the job's or another writer's.
+    is_shared: bool,
     /// Whether consumers may have keys that the topic no longer has.
     pub has_expired_records: bool,
 }
@@ -238,6 +241,11 @@ pub struct TopicRow {
 impl TopicRows {
     pub fn topic(&self) -> &str {
         &self.owner.topic
+    }
+
+    /// Whether the topic has keys that the source lacks, and of which the job does not know whether they are its own.
+    pub fn has_unattributed_keys(&self) -> bool {
+        self.is_shared && self.fold.keys().count(0, FoldState::Unmatched) > 0
     }
 
     /// Returns the seed with which the source must hash its rows.
@@ -264,23 +272,23 @@ impl TopicRows {
             RowMatch::Missing => DifferenceKind::Missing,
             RowMatch::Different => DifferenceKind::Different,
         };
-        Ok((!matches!(keys.state(row.id)?, Some(KeyState::Fresh | KeyState::Deleted))).then_some(kind))
+        Ok((!matches!(keys.state(row.id)?, Some(FoldState::Fresh | FoldState::Deleted))).then_some(kind))
     }
 
     /// Has [`Self::find_differing`] find the topic's row with this key.
     pub fn request_row(&self, row: RecordDigest) -> Result<(), KafkaError> {
-        self.fold.keys().set_state(row.id, KeyState::Different)
+        self.fold.keys().set_state(row.id, FoldState::Different)
     }
 
     /// Returns how many keys no row of the source has matched, and how many requested rows have not been found.
     pub fn remaining(&self) -> (u64, u64) {
         let keys = self.fold.keys();
         let extra = if self.owns_all_keys {
-            keys.count(0, KeyState::Unmatched)
+            keys.count(0, FoldState::Unmatched)
         } else {
             0
         };
-        (extra, keys.count(0, KeyState::Different))
+        (extra, keys.count(0, FoldState::Different))
     }
 
     /// Reads the topic again, and sends the requested and the extra rows in batches, until the receiver is dropped.
@@ -288,11 +296,11 @@ impl TopicRows {
         self.fold.find_rows(&[0], self.wanted_states(), found).await
     }
 
-    fn wanted_states(&self) -> &'static [KeyState] {
+    fn wanted_states(&self) -> &'static [FoldState] {
         if self.owns_all_keys {
-            &[KeyState::Unmatched, KeyState::Different]
+            &[FoldState::Unmatched, FoldState::Different]
         } else {
-            &[KeyState::Different]
+            &[FoldState::Different]
         }
     }
 
@@ -305,7 +313,7 @@ impl TopicRows {
             let Some(state) = keys.state(id)?.filter(|state| states.contains(state)) else {
                 continue;
             };
-            keys.set_state(id, KeyState::Matched)?;
+            keys.set_state(id, FoldState::Matched)?;
             let values = display(&row);
             let key = self
                 .key_fields
@@ -313,7 +321,7 @@ impl TopicRows {
                 .filter_map(|field| values.0.iter().find(|(name, _)| name == field));
             rows.push(TopicRow {
                 key_id: id.get().to_le_bytes(),
-                is_extra: state == KeyState::Unmatched,
+                is_extra: state == FoldState::Unmatched,
                 key: RowDisplay(key.cloned().collect()),
                 values,
             });

@@ -118,10 +118,15 @@ mod tests {
     fn no_key_exists_that_a_late_peer_must_not_ignore() {
         let keys = uncommon(known_settings())
             .into_iter()
-            .filter(|setting| !setting.contains('='));
+            .filter(|setting| !setting.contains('=') && !setting.starts_with("sink[kafka].on_ddl."));
         assert_eq!(
             keys.collect_vec(),
-            ["accept", "sink.auto_resync_rows", "sink.missing_deletes"],
+            [
+                "accept",
+                "sink[kafka].auto_resync_rows",
+                "sink[kafka].missing_deletes",
+                "sink[kafka].on_ddl"
+            ],
             "first make a document with a new key unreadable for format 5"
         );
     }

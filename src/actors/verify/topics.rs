@@ -57,7 +57,7 @@ pub(crate) fn digest_answer(
         return Err(MALFORMED);
     };
     let sink = KafkaSink {
-        records: (**records).clone(),
+        records: serde_json::from_value(records.clone()).map_err(|_| MALFORMED)?,
         ..(**sink).clone()
     };
     for (row, digest) in answer.rows.iter_mut().zip(digest_rows(spec, &sink, table, &rows, *salt)?) {
@@ -154,6 +154,10 @@ impl TopicComparison {
             requested_count: 0,
         };
         comparison.compare_source().await?;
+        if rows.has_unattributed_keys() {
+            let reason = "the topic has further keys, and the job cannot tell its own from other writers'".to_owned();
+            args.report.send_modify(|report| report.tables[index].left_out = Some(reason));
+        }
         comparison.report_topic().await
     }
 
@@ -205,7 +209,7 @@ impl TableComparison<'_> {
         loop {
             let question = RowsRequest::RecordDigests {
                 low,
-                records: Box::new(self.sink.records.clone()),
+                records: serde_json::json!(self.sink.records),
                 salt: self.rows.salt(),
             };
             let mut answer = (self.args.query_source)(Arc::clone(self.table), question).await?;

@@ -287,7 +287,9 @@ fn comparison(job: &JobSummary<'_>) -> Option<ComparisonState> {
         findings.verdict()
     });
     match job.running().and_then(|brief| brief.verify.as_ref()) {
-        _ if verdict == Some(Verdict::Different) => Some(ComparisonState::Differs),
+        _ if verdict == Some(Verdict::Different) || job.running().is_some_and(|brief| brief.is_stale) => {
+            Some(ComparisonState::Differs)
+        }
         Some(verify) if verify.differences > 0 => Some(ComparisonState::Differs),
         _ if verdict == Some(Verdict::NotCompared) => Some(ComparisonState::Incomplete),
         Some(verify) if verify.failed_tables > 0 => Some(ComparisonState::Incomplete),

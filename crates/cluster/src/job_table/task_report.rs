@@ -102,6 +102,9 @@ pub struct TaskBrief {
     /// See [`SinkStatus::is_stalled`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
+    /// See [`SinkStatus::stale`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
     /// Rows per second, as a whole number.
     pub rows_per_s: u64,
     /// Why the sink is blocked, or its latest error while it is starting. Truncated.
@@ -139,6 +142,7 @@ impl TaskBrief {
             lag_ms: status.lag_ms,
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
+            is_stale: status.stale.is_some(),
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status
                 .reason

@@ -96,7 +96,6 @@ pub enum StallSource {
     Target,
     TargetAddress,
     SourceAddress,
-    StaleTable,
 }
 
 impl Default for SinkMeter {
@@ -304,9 +303,11 @@ impl SinkMeter {
         self.state.lock().is_resync_pending = is_pending;
     }
 
-    /// Records whether topics still have the keys of dropped or renamed tables, and which topics may lack deletes for good.
-    pub fn set_topics(&self, is_deleting_keys: bool, missing_deletes: Vec<String>) {
+    /// Records whether topics still have the keys of dropped or renamed tables, why some are stale, and which may lack deletes for
+    /// good.
+    pub fn set_topics(&self, is_deleting_keys: bool, stale: Option<Diagnostic>, missing_deletes: Vec<String>) {
         let state = &mut *self.state.lock();
+        state.status.stale = stale;
         state.is_deleting_keys = is_deleting_keys;
         state.status.details.missing_deletes = missing_deletes;
     }
@@ -448,6 +449,7 @@ impl SinkMeter {
         status.caught_up = status.phase == SinkPhase::Streaming
             && !state.is_resync_pending
             && !state.is_deleting_keys
+            && status.stale.is_none()
             && state.causes.is_empty()
             && state.lag.is_caught_up(now);
         self.feed.set_caught_up(status.caught_up);

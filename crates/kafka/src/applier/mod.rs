@@ -23,6 +23,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use self::reconciliation::Reconciler;
 use crate::client::cluster::KafkaClient;
 use crate::error::KafkaError;
 use crate::format::record::{ChunkPosition, RecordSource};
@@ -153,6 +154,10 @@ impl<'a> KafkaApplier<'a> {
         mut items: ItemReceiver,
         stop: &CancellationToken,
     ) -> Result<Option<StreamEnd>, KafkaError> {
+        // No item may be applied before the tables are marked for a changed encoding.
+        if !self.owner.progress().is_fresh() {
+            Box::pin(self.reconciler().review()).await?;
+        }
         let mut ticks = ticker(TICK);
         let end = loop {
             if self.is_outdated {
@@ -174,7 +179,7 @@ impl<'a> KafkaApplier<'a> {
                         self.report.grant_credit(credit);
                     }
                 }
-                event = next_event(self.round), if self.unfinished.is_none() => Box::pin(self.advance_round(event)).await?,
+                event = next_event(self.round), if self.unfinished.is_none() => Box::pin(self.reconciler().advance_round(event)).await?,
                 () = sleep_until(self.commit_began_at + COMMIT_INTERVAL), if is_waiting => self.commit_group().await?,
             }
         };
@@ -183,6 +188,10 @@ impl<'a> KafkaApplier<'a> {
             None => self.close_group().await?,
         }
         Ok(Some(end))
+    }
+
+    fn reconciler(&mut self) -> Reconciler<'_, 'a> {
+        Reconciler { applier: self }
     }
 
     async fn apply(&mut self, item: Item) -> Result<(), KafkaError> {
@@ -335,13 +344,16 @@ impl<'a> KafkaApplier<'a> {
             Some(_) => None,
         }
         .ok_or_else(out_of_order)?;
-        if copy.is_reconciling() {
-            return self.compare_chunk(chunk, copy).await;
+        if copy.needs_fold() {
+            return self.reconciler().compare_chunk(chunk, copy).await;
         }
         let can_resume = table.key.is_some();
         self.send_rows(chunk, &copy).await?;
         (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
         copy.rows += chunk.rows.len() as u64;
+        if copy.old_rows.receives_all_changes() {
+            copy.resync.written += chunk.rows.len() as u64;
+        }
         if !can_resume && !chunk.is_last {
             self.unfinished = Some(UnfinishedWork::KeylessCopy(copy));
             return Ok(());
@@ -410,7 +422,8 @@ impl<'a> KafkaApplier<'a> {
         }
         if !self.owner.progress().is_fresh() {
             Box::pin(self.check_topics()).await?;
-            Box::pin(self.review()).await?;
+            Box::pin(self.reconciler().review()).await?;
+            Box::pin(self.reconciler().refresh_fold()).await?;
         }
         let is_flowing = self.report.meter().is_source_healthy() && !self.owner.progress().is_fresh();
         if is_flowing

@@ -2,15 +2,15 @@
 //!
 //! The commit of an event also marks the tables that it has changed without logging rows, so a crash cannot separate the two.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use itertools::Itertools;
-use peer_flow::sink::StallSource;
 use peer_replication::ddl::DdlAction;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::backlog::UpdateGap;
-use peer_replication::job::{JobSpec, Risk};
+use peer_replication::job::{JobSpec, Risk, SinkSpec};
 use peer_replication::redactable;
 use peer_replication::stream::{CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Progress, ScopeChange, TransactionId};
 use peer_schema::sql::name::TableName;
@@ -20,16 +20,17 @@ use tracing::info;
 
 use super::KafkaApplier;
 use crate::error::KafkaError;
+use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
-use crate::format::form::RowOwner;
 use crate::format::record::{RecordSource, SchemaEvent};
+use crate::format::row_owner::RowOwner;
 use crate::meta_topic::now_us;
 use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
-use crate::round::MemberState;
+use crate::round::RoundMemberState;
 use crate::state::ledger::{DeleteObstacle, Ledger, RuleFacts, SurplusKeys, TopicState};
-use crate::state::schedule::{Cause, Circumstances, Treatment};
-use crate::state::table_changes::{Before, TableChanges, affected_tables, copy_of, table_of};
+use crate::state::schedule::{ChangeCause, TopicCircumstances, Treatment};
+use crate::state::table_changes::{Before, EventOutcome, affected_tables, copy_of, table_of};
 use crate::state::writers::TopicWriters;
 use crate::topics::{WrittenTopic, WrittenTopics};
 
@@ -77,6 +78,7 @@ impl KafkaApplier<'_> {
         ledger.encoding = Some(self.sink.records.clone());
         // Only `peer resync` restarts a job that has lost its meta topic, and that command declares the records to be the job's.
         if !self.job.spec.resyncs.is_empty() {
+            self.require_known_encoding(&changes.progress.tables, &ledger)?;
             self.confirm_topics(&mut ledger, &changes.progress, |_| true);
         }
         let planned = self.plan(changes, ledger).await?;
@@ -97,7 +99,7 @@ impl KafkaApplier<'_> {
             self.owner.abandon_split_transactions();
         }
         let mut changes = self.before().after_scope_change(change);
-        let requested = changes.changed.iter().filter(|each| each.cause == Cause::Requested);
+        let requested = changes.changed.iter().filter(|each| each.cause == ChangeCause::Requested);
         let requested: BTreeSet<TableName> = requested.map(|each| each.table.clone()).collect();
         let unrequested = changes
             .progress
@@ -211,6 +213,13 @@ impl KafkaApplier<'_> {
         // Before format 7, nothing was recorded. Only a job without a copy is likely to have taken its topics over.
         let has_copy = self.job_has_copy();
         let mut ledger = self.ledger_with_topics(|_| has_copy).await?;
+        for topic in self.newly_shared_topics() {
+            info!(topic, "another job writes to the topic too");
+            ledger
+                .topics
+                .entry(topic)
+                .and_modify(|topic| topic.has_foreign_records = true);
+        }
         let recorded = ledger.encoding.replace(self.sink.records.clone());
         let recorded = recorded.unwrap_or_else(|| self.sink.records.clone());
         if ledger == *self.owner.ledger() {
@@ -234,6 +243,7 @@ impl KafkaApplier<'_> {
         if self.job.has_pending_scope(self.owner.progress()) {
             return Ok(());
         }
+        self.needs_review |= !self.newly_shared_topics().is_empty();
         // No row need ever arrive, and the job must not be called up to date meanwhile.
         let is_waiting =
             self.owner.progress().copy.iter().any(CopyRow::is_reconciling) || !self.owner.ledger().removed.is_empty();
@@ -271,9 +281,9 @@ impl KafkaApplier<'_> {
 
     pub(super) fn report_tables(&self) {
         let (meter, progress, ledger) = (self.report.meter(), self.owner.progress(), self.owner.ledger());
-        meter.set_cause(StallSource::StaleTable, stale_tables(progress, ledger));
         meter.set_topics(
             ledger.removed.iter().any(|table| !table.is_stale),
+            stale_tables(progress, ledger),
             ledger.exceptions(self.sink),
         );
         meter.scope(progress.scope.as_deref());
@@ -335,6 +345,40 @@ impl KafkaApplier<'_> {
         RowOwner::new(&self.sink.records, table).topic
     }
 
+    /// Returns the topics of filtered tables that another job has begun to write. Its rows will outlive that job.
+    fn newly_shared_topics(&self) -> Vec<String> {
+        let is_shared = LazyCell::new(|| self.job.other_writers.of(&self.job.spec));
+        let filtered = self
+            .owner
+            .progress()
+            .tables
+            .iter()
+            .filter(|table| RuleFacts::of(table).has_filter);
+        let topics = filtered.map(|table| (table, self.topic_of(table)));
+        topics
+            .filter(|(table, topic)| !self.owner.ledger().topic(topic).has_foreign_records && is_shared(table.target_name()))
+            .map(|(_, topic)| topic)
+            .collect()
+    }
+
+    /// Fails if the job has lost the record of its encoding, and its definition leaves open how these tables were written.
+    fn require_known_encoding(&self, tables: &[TableSchema], ledger: &Ledger) -> Result<(), KafkaError> {
+        let SinkSpec::Kafka(defined) = &self.job.spec.sink.kind else {
+            return Ok(());
+        };
+        let former = Ledger::default().resolve(&defined.records, false);
+        let is_open = |table: &&TableSchema| {
+            ledger.topic(&self.topic_of(table)).has_foreign_records
+                && Encoder::form_of(&former, table).ok() != Encoder::form_of(&self.sink.records, table).ok()
+        };
+        let Some(table) = tables.iter().find(is_open).filter(|_| self.owner.ledger().encoding.is_none()) else {
+            return Ok(());
+        };
+        let fix = Action::edit_job("set `decimal`, `unsigned` and `time` in [sink.debezium] as consumers expect them");
+        let problem = format!("it no longer says how the values of {} were encoded", table.name);
+        Err(KafkaError::refused(ErrorCode::KafkaMetaTopic, "meta topic", &problem, fix))
+    }
+
     fn job_has_copy(&self) -> bool {
         self.job.spec.source.start.has_copy()
     }
@@ -371,7 +415,7 @@ impl KafkaApplier<'_> {
             ledger.removed.retain(|table| table.owner.topic != *name);
             let state = TopicState {
                 id: *id,
-                has_earlier_records: used.contains(name),
+                has_foreign_records: used.contains(name),
                 keeps_rows: false,
                 ..ledger.topic(name)
             };
@@ -394,7 +438,7 @@ impl KafkaApplier<'_> {
             .iter_mut()
             .filter(|(name, _)| is_requested(name) && in_use(name))
         {
-            topic.has_earlier_records &= filtered.contains(name);
+            topic.has_foreign_records &= filtered.contains(name);
             topic.keeps_rows &= keeps_rows;
         }
     }
@@ -403,12 +447,19 @@ impl KafkaApplier<'_> {
     ///
     /// # Errors
     /// Consumers would keep rows that no delete can reach, or misread the new records.
-    async fn plan(&self, changes: TableChanges, mut ledger: Ledger) -> Result<Planned, KafkaError> {
-        let TableChanges {
+    async fn plan(&self, changes: EventOutcome, mut ledger: Ledger) -> Result<Planned, KafkaError> {
+        let EventOutcome {
             mut progress,
             changed,
             removed,
         } = changes;
+        let is_foreign =
+            |name| table_of(&progress, name).is_some_and(|table| ledger.topic(&self.topic_of(table)).has_foreign_records);
+        let changed = changed
+            .iter()
+            .filter(|change| change.cause != ChangeCause::Created || is_foreign(&change.table))
+            .cloned()
+            .collect_vec();
         let ids: BTreeMap<TableName, usize> = progress.tables.iter().map(|table| table.name.clone()).zip(0..).collect();
         let owner_of = |name: &TableName| RowOwner::new(&self.sink.records, &progress.tables[ids[name]]);
         let owners: Vec<RowOwner> = changed.iter().map(|change| owner_of(&change.table)).collect();
@@ -434,7 +485,7 @@ impl KafkaApplier<'_> {
         let mut rows = BTreeMap::new();
         for (change, owner) in changed.into_iter().zip(owners) {
             let surplus = writers.surplus_keys(&ledger, &owner, &progress.tables[ids[&change.table]]);
-            let on = Circumstances {
+            let on = TopicCircumstances {
                 job_has_copy: self.job_has_copy(),
                 has_records: used.contains(&owner.topic),
                 // Standard output has no keys to delete.
@@ -516,7 +567,7 @@ impl KafkaApplier<'_> {
                 None => ledger.removed.iter().any(|table| table.owner == member.owner),
             };
             if !is_valid || ledger.topic(&member.owner.topic).keeps_rows && member.surplus != SurplusKeys::Kept {
-                member.state = MemberState::Left;
+                member.state = RoundMemberState::Left;
             }
         }
         self.commit_tables(progress, ledger).await
@@ -577,7 +628,7 @@ fn keep_rows(ledger: &mut Ledger, topic: &str) {
     }
 }
 
-fn keep_removed_rows(changes: &mut TableChanges, ledger: &mut Ledger) {
+fn keep_removed_rows(changes: &mut EventOutcome, ledger: &mut Ledger) {
     for table in changes.removed.drain(..) {
         keep_rows(ledger, &table.owner.topic);
     }

@@ -1,15 +1,16 @@
 //! What a cluster's brokers say about themselves: their protocol versions and their settings.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use krafka::__private::kafka_metadata;
 use krafka::__private::protocol::ApiKey;
-use krafka::KrafkaError;
-use krafka::admin::ConfigResource;
+use krafka::admin::{AdminClient, ConfigResource};
 use krafka::error::ErrorCode;
+use krafka::{Kafka, KrafkaError};
+use tokio::sync::OnceCell;
 
 use crate::client::call::{CALL_TIMEOUT, call};
-use crate::client::cluster::KafkaClient;
 use crate::client::error::ClientError;
 
 /// The version of the Fetch request that Kafka 3.9 introduced. A broker does not report its release.
@@ -25,9 +26,24 @@ impl BrokerSettings {
     }
 }
 
-impl KafkaClient {
+#[derive(Debug)]
+pub(crate) struct Brokers {
+    kafka: Kafka,
+    admin: Arc<AdminClient>,
+    settings: OnceCell<BrokerSettings>,
+}
+
+impl Brokers {
+    pub(super) fn new(kafka: Kafka, admin: Arc<AdminClient>) -> Self {
+        Self {
+            kafka,
+            admin,
+            settings: OnceCell::new(),
+        }
+    }
+
     /// Returns the address of a broker that is older than Kafka 3.9. Brokers that cannot be reached are ignored.
-    pub(crate) async fn outdated_broker(&self) -> Option<String> {
+    pub(crate) async fn outdated(&self) -> Option<String> {
         let metadata = kafka_metadata(&self.kafka);
         for broker in metadata.brokers() {
             if let Ok(connection) = metadata.get_broker_connection(broker.id()).await
@@ -42,8 +58,8 @@ impl KafkaClient {
     }
 
     /// Returns the settings of one broker, as of the first call.
-    pub(crate) async fn broker_settings(&self) -> Result<&BrokerSettings, ClientError> {
-        self.broker_settings.get_or_try_init(|| self.describe_broker()).await
+    pub(crate) async fn settings(&self) -> Result<&BrokerSettings, ClientError> {
+        self.settings.get_or_try_init(|| self.describe_broker()).await
     }
 
     async fn describe_broker(&self) -> Result<BrokerSettings, ClientError> {
@@ -59,7 +75,7 @@ impl KafkaClient {
     }
 
     /// Whether the cluster is known to lack the topic in which it stores transactions.
-    pub(crate) async fn lacks_transaction_log(&self) -> Result<bool, ClientError> {
+    pub(crate) async fn lack_transaction_log(&self) -> Result<bool, ClientError> {
         let describing = self.admin.describe_topics(["__transaction_state"], Default::default());
         let answers = call("describe topics", CALL_TIMEOUT, describing).await?;
         Ok(answers.values().any(|answer| {

@@ -17,15 +17,14 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
 use krafka::error::ErrorCode;
 use krafka::{CloseOptions, Kafka, KrafkaError};
-use serde::{Deserialize, Serialize};
-use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
-use crate::client::brokers::BrokerSettings;
+use crate::client::brokers::Brokers;
 use crate::client::call::{CALL_TIMEOUT, CLOSE_TIMEOUT, RETRY_DELAY, call, with_topic};
 use crate::client::error::ClientError;
 use crate::client::producer::{KafkaProducer, ProducerSettings};
 use crate::state::hanging::{HangingTransaction, LastTransaction};
+use crate::state::ledger::TopicId;
 
 /// Timeout for one connection, including TLS and login. It leaves time to try a second broker within `CONNECT_TIMEOUT`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -72,15 +71,9 @@ pub struct SaslLogin {
     pub password: String,
 }
 
-/// Distinguishes a topic from an earlier one with the same name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TopicId([u64; 2]);
-
-impl TopicId {
-    fn of(topic: &TopicDescription) -> Self {
-        let id = u128::from_be_bytes(topic.topic_id);
-        Self([(id >> 64) as u64, id as u64])
-    }
+fn topic_id(topic: &TopicDescription) -> TopicId {
+    let id = u128::from_be_bytes(topic.topic_id);
+    TopicId([(id >> 64) as u64, id as u64])
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,7 +123,7 @@ pub struct KafkaClient {
     pub(super) admin: Arc<AdminClient>,
     cluster_id: String,
     broker_count: usize,
-    pub(super) broker_settings: Arc<OnceCell<BrokerSettings>>,
+    pub(crate) brokers: Arc<Brokers>,
 }
 
 impl KafkaClient {
@@ -140,13 +133,14 @@ impl KafkaClient {
             let kafka = settings.connect().await?;
             let admin = kafka.admin().default_api_timeout(CALL_TIMEOUT).retry_backoff(RETRY_DELAY);
             let cluster = admin.describe_cluster(Default::default()).await?;
+            let admin = Arc::new(admin);
             Ok(Self {
+                brokers: Arc::new(Brokers::new(kafka.clone(), Arc::clone(&admin))),
                 settings,
                 kafka,
-                admin: Arc::new(admin),
+                admin,
                 cluster_id: cluster.cluster_id,
                 broker_count: cluster.brokers.len(),
-                broker_settings: Arc::default(),
             })
         })
         .await
@@ -180,7 +174,7 @@ impl KafkaClient {
     /// Returns the id and the partition count of each topic that exists. This is much cheaper than `describe_topics`.
     pub(crate) async fn identify_topics(&self, names: &[String]) -> Result<BTreeMap<String, (TopicId, u32)>, ClientError> {
         let topics = call("describe topics", CALL_TIMEOUT, self.existing_topics(names)).await?;
-        let identify = |(name, topic)| (name, (TopicId::of(&topic), topic.partitions.len() as u32));
+        let identify = |(name, topic)| (name, (topic_id(&topic), topic.partitions.len() as u32));
         Ok(topics.into_iter().map(identify).collect())
     }
 
@@ -442,7 +436,7 @@ impl TopicFacts {
         let policy: String = setting(&topic.name, config, "cleanup.policy")?;
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
         Ok(Self {
-            id: TopicId::of(topic),
+            id: topic_id(topic),
             partitions: topic.partitions.len() as u32,
             replicas: replicas.unwrap_or(0) as u32,
             record_bytes_max: setting(&topic.name, config, "max.message.bytes")?,

@@ -56,7 +56,7 @@ impl KafkaClient {
         .await
     }
 
-    /// Begins to read these offsets of a partition. The read fails if they expire meanwhile.
+    /// Begins to read these offsets of a partition. Records that expire meanwhile are skipped.
     pub(crate) async fn read_partition(
         &self,
         topic: &str,
@@ -69,7 +69,7 @@ impl KafkaClient {
             .kafka
             .consumer_without_group()
             .isolation_level(IsolationLevel::ReadCommitted)
-            .auto_offset_reset(AutoOffsetReset::None)
+            .auto_offset_reset(AutoOffsetReset::Earliest)
             .initial_offsets([(place.clone(), offsets.start)])
             .enable_auto_commit(false)
             .fetch_max_bytes(FETCH_BYTES)

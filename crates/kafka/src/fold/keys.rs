@@ -8,12 +8,12 @@ use peer_schema::sql::name::TableName;
 
 use crate::client::partition_reader::FetchedRecord;
 use crate::error::KafkaError;
-use crate::fold::hasher::{KeyId, RowHasher};
-use crate::format::form::RowOwner;
-use crate::format::stored::{self, Content, Fields, KeyChange};
+use crate::fold::hasher::{KeyId, RecordHasher};
+use crate::format::row_owner::RowOwner;
+use crate::format::stored::{self, JsonFields, KeyRecord, RecordContent};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeyState {
+pub(crate) enum FoldState {
     /// The source is not known to have the key.
     Unmatched,
     /// The source has the key.
@@ -26,12 +26,15 @@ pub(crate) enum KeyState {
     Deleted,
 }
 
-const STATES: [KeyState; 5] = [
-    KeyState::Unmatched,
-    KeyState::Matched,
-    KeyState::Different,
-    KeyState::Fresh,
-    KeyState::Deleted,
+/// How far an owner may exceed its limit during the load, because later records may delete keys.
+const PEAK_FACTOR: u64 = 4;
+
+const STATES: [FoldState; 5] = [
+    FoldState::Unmatched,
+    FoldState::Matched,
+    FoldState::Different,
+    FoldState::Fresh,
+    FoldState::Deleted,
 ];
 
 /// How a row of the source compares with the fold.
@@ -62,7 +65,7 @@ struct Entry {
     partition: u32,
     /// Has no meaning for a deleted key.
     owner: u32,
-    state: KeyState,
+    state: FoldState,
 }
 
 impl Entry {
@@ -89,7 +92,7 @@ impl Entry {
     }
 
     fn is_live(self) -> bool {
-        self.state != KeyState::Deleted
+        self.state != FoldState::Deleted
     }
 }
 
@@ -116,7 +119,7 @@ struct Owner {
 
 #[derive(Debug)]
 pub(crate) struct FoldedKeys {
-    hasher: RowHasher,
+    hasher: RecordHasher,
     table: SpillTable,
     owners: Vec<Owner>,
     /// The indexes of the owners, by their topics and table names.
@@ -124,7 +127,7 @@ pub(crate) struct FoldedKeys {
 }
 
 impl FoldedKeys {
-    /// The fold keeps the rows of these owners, but abandons one that has more keys than its number.
+    /// The fold keeps the rows of these owners, but abandons one that has far more keys than its number.
     pub(crate) fn new(format: RecordFormat, owners: Vec<(RowOwner, u64)>, spill: SpillFolder) -> Result<Self, KafkaError> {
         let mut index = HashMap::<_, HashMap<_, Vec<_>>>::new();
         for (number, (owner, _)) in owners.iter().enumerate() {
@@ -138,7 +141,7 @@ impl FoldedKeys {
             is_abandoned: false,
         };
         Ok(Self {
-            hasher: RowHasher {
+            hasher: RecordHasher {
                 format,
                 salt: rand::random(),
             },
@@ -148,24 +151,24 @@ impl FoldedKeys {
         })
     }
 
-    pub(crate) fn hasher(&self) -> RowHasher {
+    pub(crate) fn hasher(&self) -> RecordHasher {
         self.hasher
     }
 
-    pub(crate) fn count(&self, owner: usize, state: KeyState) -> u64 {
+    pub(crate) fn count(&self, owner: usize, state: FoldState) -> u64 {
         self.owners[owner].counts[state as usize]
     }
 
-    /// Whether the fold lacks keys of this owner, because it has too many.
+    /// Whether the owner has too many keys. The fold may then lack some.
     pub(crate) fn is_too_large(&self, owner: usize) -> bool {
-        self.owners[owner].is_abandoned
+        self.owners[owner].is_abandoned || self.count(owner, FoldState::Unmatched) > self.owners[owner].keys_max
     }
 
-    pub(crate) fn state(&self, id: KeyId) -> Result<Option<KeyState>, KafkaError> {
+    pub(crate) fn state(&self, id: KeyId) -> Result<Option<FoldState>, KafkaError> {
         Ok(self.table.get(id)?.map(|bytes| Entry::from_bytes(bytes).state))
     }
 
-    pub(crate) fn set_state(&mut self, id: KeyId, state: KeyState) -> Result<(), KafkaError> {
+    pub(crate) fn set_state(&mut self, id: KeyId, state: FoldState) -> Result<(), KafkaError> {
         self.update(id, |old| old.map(|old| Entry { state, ..old }))
     }
 
@@ -179,8 +182,8 @@ impl FoldedKeys {
                 } else {
                     RowMatch::Different
                 };
-                if entry.state == KeyState::Unmatched {
-                    entry.state = KeyState::Matched;
+                if entry.state == FoldState::Unmatched {
+                    entry.state = FoldState::Matched;
                 }
             }
             entry
@@ -193,7 +196,7 @@ impl FoldedKeys {
         self.owners_in(topic).all(|owner| self.owners[owner].is_abandoned)
     }
 
-    pub(super) fn has_keys(&self, topic: &str, owners: &[usize], states: &[KeyState]) -> bool {
+    pub(super) fn has_keys(&self, topic: &str, owners: &[usize], states: &[FoldState]) -> bool {
         let mut wanted = self.owners_in(topic).filter(|owner| owners.contains(owner));
         wanted.any(|owner| states.iter().any(|state| self.count(owner, *state) > 0))
     }
@@ -215,15 +218,16 @@ impl FoldedKeys {
                     partition,
                     owner: owner as u32,
                     state: match row {
-                        None => KeyState::Deleted,
-                        Some(_) if is_fresh => KeyState::Fresh,
-                        Some(_) => KeyState::Unmatched,
+                        None => FoldState::Deleted,
+                        Some(_) if is_fresh => FoldState::Fresh,
+                        Some(_) => FoldState::Unmatched,
                     },
                 };
                 // Another writer's new row is no evidence that the source has deleted the key.
-                let is_fresh = is_fresh && (row.is_some() || matches!(change.content, Content::Delete));
+                let is_fresh = is_fresh && (row.is_some() || matches!(change.content, RecordContent::Delete));
                 self.update(self.hasher.key(topic, &change.key), |old| folded(old, new, is_fresh))?;
-                if row.is_some() && !is_fresh && self.count(owner, KeyState::Unmatched) > self.owners[owner].keys_max {
+                let peak_max = || self.owners[owner].keys_max.saturating_mul(PEAK_FACTOR);
+                if row.is_some() && !is_fresh && self.count(owner, FoldState::Unmatched) > peak_max() {
                     self.owners[owner].is_abandoned = true;
                 }
             }
@@ -238,12 +242,14 @@ impl FoldedKeys {
         partition: u32,
         records: &[FetchedRecord],
         owners: &[usize],
-        states: &[KeyState],
+        states: &[FoldState],
     ) -> Result<Vec<FoundRow>, KafkaError> {
         let mut found = Vec::new();
         for record in records {
             for change in stored::read(self.hasher.format, record.key.as_deref(), record.value.as_deref()) {
-                let Content::Row { row, .. } = change.content else { continue };
+                let RecordContent::Row { row, .. } = change.content else {
+                    continue;
+                };
                 let id = self.hasher.key(topic, &change.key);
                 let entry = self.table.get(id)?.map(Entry::from_bytes);
                 let Some(entry) = entry.filter(|entry| entry.partition == partition && states.contains(&entry.state)) else {
@@ -265,8 +271,8 @@ impl FoldedKeys {
     }
 
     /// Returns the owner and the digest of a record's row; `None` if it has no row of one of the fold's owners.
-    fn owned_row(&self, topic: &str, change: &KeyChange<'_>) -> Option<(usize, u64)> {
-        let Content::Row { table, row } = &change.content else {
+    fn owned_row(&self, topic: &str, change: &KeyRecord<'_>) -> Option<(usize, u64)> {
+        let RecordContent::Row { table, row } = &change.content else {
             return None;
         };
         let candidates = self.index.get(topic)?.get(table)?;
@@ -298,7 +304,7 @@ impl FoldedKeys {
 }
 
 /// Canal writes an integer as a string, and the other formats as a number.
-fn has_origin(fields: &Fields<'_>, owner: &RowOwner) -> bool {
+fn has_origin(fields: &JsonFields<'_>, owner: &RowOwner) -> bool {
     let is_equal =
         |json: &str, text: &str| json == text || serde_json::from_str::<String>(json).is_ok_and(|string| string == text);
     let has_value =
@@ -312,7 +318,7 @@ mod tests {
 
     use super::*;
 
-    fn entry(partition: u32, time_ms: u64, state: KeyState) -> Entry {
+    fn entry(partition: u32, time_ms: u64, state: FoldState) -> Entry {
         Entry {
             digest: time_ms,
             time_ms,
@@ -332,7 +338,7 @@ mod tests {
 
     #[test]
     fn row_that_moved_between_partitions_is_found_in_any_reading_order() {
-        use KeyState::{Deleted, Unmatched};
+        use FoldState::{Deleted, Unmatched};
         let partitions = [
             vec![entry(0, 1, Unmatched), entry(0, 2, Deleted), entry(0, 4, Unmatched)],
             vec![entry(1, 2, Unmatched), entry(1, 3, Deleted)],

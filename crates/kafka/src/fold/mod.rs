@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-pub(crate) use hasher::{KeyId, RowHasher};
-pub(crate) use keys::{FoldedKeys, FoundRow, KeyState, RowMatch};
+pub(crate) use hasher::{KeyId, RecordHasher};
+pub(crate) use keys::{FoldState, FoldedKeys, FoundRow, RowMatch};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
@@ -50,12 +50,13 @@ impl TopicFold {
         self.keys.lock()
     }
 
-    /// Folds the records that existed when the fold began.
+    /// Folds the records that existed when the fold began, and then most of the fresh ones.
     pub(crate) async fn load(&self) -> Result<(), KafkaError> {
         for (topic, extent) in self.loaded.iter() {
             for (partition, offsets) in (0..).zip(extent) {
                 self.fold(topic, partition, offsets.clone(), false).await?;
             }
+            self.catch_up(topic).await?;
         }
         Ok(())
     }
@@ -81,7 +82,7 @@ impl TopicFold {
     pub(crate) async fn find_rows(
         &self,
         owners: &[usize],
-        states: &'static [KeyState],
+        states: &'static [FoldState],
         found: mpsc::Sender<FoundRows>,
     ) -> Result<(), KafkaError> {
         let Some(client) = &self.client else { return Ok(()) };

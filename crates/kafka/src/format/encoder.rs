@@ -84,9 +84,16 @@ impl Encoder {
         }
     }
 
-    /// Returns the form of the records of the table with this index.
-    pub(crate) fn form(&self, index: usize) -> TableForm {
-        let (table, format) = (&self.tables[index], &self.output.format);
+    /// Returns the form of the records of a source table with its mapping.
+    ///
+    /// # Errors
+    /// The format refuses the table.
+    pub(crate) fn form_of(spec: &RecordSpec, table: &TableSchema) -> Result<TableForm, FormatError> {
+        Ok(Self::new(spec, &[table.on_target().into_owned()])?.form())
+    }
+
+    fn form(&self) -> TableForm {
+        let (table, format) = (&self.tables[0], &self.output.format);
         let columns: Vec<_> = table.columns().iter().map(|column| format.column_form(column)).collect();
         let field = |at: &usize| serde_json::from_slice(format.field_name(table, *at).as_bytes()).unwrap_or_default();
         let key = || {

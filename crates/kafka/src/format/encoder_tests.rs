@@ -216,12 +216,12 @@ fn moved_row_is_deleted_from_old_partition() {
 }
 
 #[test]
-fn maxwell_keeps_key_update_within_partition() {
+fn maxwell_deletes_the_old_key_also_within_a_partition() {
     let mut spec = spec(RecordFormat::MaxwellJson);
     let types = |spec: &RecordSpec| values_at(&records(spec, update((1, "a"), (2, "a"))), "/type");
     assert_eq!(types(&spec), json!(["delete", "insert"]));
     spec.partition = Partitioning::Table;
-    assert_eq!(types(&spec), json!(["update"]));
+    assert_eq!(types(&spec), json!(["delete", "insert"]));
 }
 
 #[test]

@@ -1,52 +1,7 @@
 //! The form of a table's records: the properties that decide whether two definitions, or two sets of options, give a row the same
 //! key and the same bytes.
 
-use peer_replication::job::kafka::{RecordFormat, RecordSpec};
-use peer_schema::sql::name::TableName;
-use peer_schema::table::{ColumnKind, ColumnRole, TableSchema};
-use serde::{Deserialize, Serialize};
-
-use crate::format::debezium::table::adjusted;
-use crate::format::encoder::Encoder;
-use crate::format::error::FormatError;
-
-/// Identifies the records of one source table within their topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RowOwner {
-    pub topic: String,
-    /// The name that the records have.
-    pub table: TableName,
-    /// The field and the value of each origin column.
-    pub origin: Vec<(String, String)>,
-    /// The fields that hold a commit time, which is never compared.
-    pub commit_times: Vec<String>,
-}
-
-impl RowOwner {
-    pub(crate) fn new(spec: &RecordSpec, table: &TableSchema) -> Self {
-        let field = |name: &str| match spec.format {
-            RecordFormat::DebeziumJson => adjusted(name, &spec.debezium),
-            RecordFormat::CanalJson | RecordFormat::MaxwellJson => name.to_owned(),
-        };
-        let transforms = table.transforms();
-        let times = transforms
-            .added_columns()
-            .filter(|(_, role, _)| *role == ColumnRole::CommitTime);
-        Self {
-            topic: spec.topic.render(&spec.topic_prefix, table.target_name()),
-            table: table.target_name().clone(),
-            origin: transforms
-                .origin()
-                .map(|(name, value)| (field(name), value.to_string()))
-                .collect(),
-            commit_times: times.map(|(name, ..)| field(name)).collect(),
-        }
-    }
-
-    pub(crate) fn has_same_rows(&self, other: &Self) -> bool {
-        (&self.topic, &self.table, &self.origin) == (&other.topic, &other.table, &other.origin)
-    }
-}
+use peer_schema::table::ColumnKind;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableForm {
@@ -60,14 +15,6 @@ pub(crate) struct TableForm {
 }
 
 impl TableForm {
-    /// `table` is the source table with its mapping.
-    ///
-    /// # Errors
-    /// The format refuses the table.
-    pub(crate) fn new(spec: &RecordSpec, table: &TableSchema) -> Result<Self, FormatError> {
-        Ok(Encoder::new(spec, &[table.on_target().into_owned()])?.form(0))
-    }
-
     pub(crate) fn column(&self, name: &str) -> Option<&ColumnForm> {
         self.columns.iter().find(|column| column.name == name)
     }

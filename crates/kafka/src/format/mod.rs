@@ -19,6 +19,7 @@ mod maxwell;
 mod oversized;
 mod partition;
 pub(crate) mod record;
+pub(crate) mod row_owner;
 mod row_writer;
 pub(crate) mod stored;
 mod table;

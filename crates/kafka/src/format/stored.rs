@@ -18,14 +18,14 @@ use crate::format::record::{RecordHeaders, RecordSource};
 
 /// What one record does to one key.
 #[derive(Debug)]
-pub(crate) struct KeyChange<'a> {
+pub(crate) struct KeyRecord<'a> {
     /// The record key. For Canal, the table's name and the values of `pkNames`.
     pub key: Cow<'a, [u8]>,
-    pub content: Content<'a>,
+    pub content: RecordContent<'a>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Content<'a> {
+pub(crate) enum RecordContent<'a> {
     Row {
         table: TableName,
         row: &'a RawValue,
@@ -36,24 +36,24 @@ pub(crate) enum Content<'a> {
 }
 
 /// The fields of a JSON object, in their order.
-pub(crate) type Fields<'a> = Vec<(String, &'a RawValue)>;
+pub(crate) type JsonFields<'a> = Vec<(String, &'a RawValue)>;
 
 /// Returns the fields of an object; none for any other JSON.
-pub(crate) fn fields(object: &str) -> Fields<'_> {
+pub(crate) fn fields(object: &str) -> JsonFields<'_> {
     read_entries(&mut serde_json::Deserializer::from_str(object), "an object").unwrap_or_default()
 }
 
 /// Returns the changes of a record. There are none if it has no key, and several in a message of Canal with several rows.
-pub(crate) fn read<'a>(format: RecordFormat, key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Vec<KeyChange<'a>> {
+pub(crate) fn read<'a>(format: RecordFormat, key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Vec<KeyRecord<'a>> {
     let content = match (format, value) {
         (RecordFormat::CanalJson, _) => return value.and_then(canal_changes).unwrap_or_default(),
-        (_, None) => Some(Content::Delete),
+        (_, None) => Some(RecordContent::Delete),
         (RecordFormat::DebeziumJson, Some(value)) => debezium_content(value),
         (RecordFormat::MaxwellJson, Some(value)) => maxwell_content(value),
     };
-    let change = |key| KeyChange {
+    let change = |key| KeyRecord {
         key: Cow::Borrowed(key),
-        content: content.unwrap_or(Content::Other),
+        content: content.unwrap_or(RecordContent::Other),
     };
     key.map(change).into_iter().collect()
 }
@@ -73,12 +73,12 @@ struct DebeziumSource {
     table: String,
 }
 
-fn debezium_content(value: &[u8]) -> Option<Content<'_>> {
+fn debezium_content(value: &[u8]) -> Option<RecordContent<'_>> {
     let mut value: DebeziumValue<'_> = serde_json::from_slice(value).ok()?;
     let value = value.payload.take().map_or(value, |payload| *payload);
     match (value.op?, value.source?) {
-        ('d', _) => Some(Content::Delete),
-        ('c' | 'r' | 'u', DebeziumSource { db, table }) => Some(Content::Row {
+        ('d', _) => Some(RecordContent::Delete),
+        ('c' | 'r' | 'u', DebeziumSource { db, table }) => Some(RecordContent::Row {
             table: TableName::new(db, table),
             row: value.after?,
         }),
@@ -98,11 +98,11 @@ struct FlatValue<'a, Data> {
     key_names: Option<Vec<String>>,
 }
 
-fn maxwell_content(value: &[u8]) -> Option<Content<'_>> {
+fn maxwell_content(value: &[u8]) -> Option<RecordContent<'_>> {
     let value: FlatValue<'_, &RawValue> = serde_json::from_slice(value).ok()?;
     match value.kind {
-        "delete" => Some(Content::Delete),
-        "insert" | "update" | "bootstrap-insert" => Some(Content::Row {
+        "delete" => Some(RecordContent::Delete),
+        "insert" | "update" | "bootstrap-insert" => Some(RecordContent::Row {
             table: TableName::new(value.database, value.table),
             row: value.data,
         }),
@@ -110,7 +110,7 @@ fn maxwell_content(value: &[u8]) -> Option<Content<'_>> {
     }
 }
 
-fn canal_changes(value: &[u8]) -> Option<Vec<KeyChange<'_>>> {
+fn canal_changes(value: &[u8]) -> Option<Vec<KeyRecord<'_>>> {
     let value: FlatValue<'_, Vec<&RawValue>> = serde_json::from_slice(value).ok()?;
     let names = value.key_names.as_ref().filter(|names| !names.is_empty())?;
     let change = |row| {
@@ -122,14 +122,14 @@ fn canal_changes(value: &[u8]) -> Option<Vec<KeyChange<'_>>> {
             key.escaped_name(name).raw(found.get());
         }
         let content = match value.kind {
-            "DELETE" => Content::Delete,
-            "INSERT" | "UPDATE" => Content::Row {
+            "DELETE" => RecordContent::Delete,
+            "INSERT" | "UPDATE" => RecordContent::Row {
                 table: TableName::new(&value.database, &value.table),
                 row,
             },
             _ => return None,
         };
-        Some(KeyChange {
+        Some(KeyRecord {
             key: key.as_bytes().to_vec().into(),
             content,
         })
@@ -236,7 +236,7 @@ mod tests {
         };
         let value = value.to_string();
         let change = read(format, key, Some(value.as_bytes())).pop().unwrap();
-        let Content::Row { table, row } = change.content else {
+        let RecordContent::Row { table, row } = change.content else {
             panic!("{change:?}")
         };
         assert_eq!(table, TableName::new("s", "t"));
@@ -249,7 +249,7 @@ mod tests {
             panic!("{delete:?}")
         };
         assert!(
-            matches!(again.content, Content::Delete) && again.key == change.key,
+            matches!(again.content, RecordContent::Delete) && again.key == change.key,
             "{again:?}"
         );
         serde_json::from_slice(&delete).unwrap()
@@ -294,8 +294,8 @@ mod tests {
             assert!(
                 matches!(
                     changes[..],
-                    [KeyChange {
-                        content: Content::Other,
+                    [KeyRecord {
+                        content: RecordContent::Other,
                         ..
                     }]
                 ),

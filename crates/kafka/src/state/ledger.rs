@@ -7,8 +7,7 @@ use peer_replication::job::kafka::{KafkaSink, RecordSpec, ValueModes};
 use peer_schema::table::{RowKind, TableSchema};
 use serde::{Deserialize, Serialize};
 
-use crate::client::cluster::TopicId;
-use crate::format::form::RowOwner;
+use crate::format::row_owner::RowOwner;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
@@ -20,11 +19,16 @@ pub(crate) struct Ledger {
     pub paused: Option<(String, u64)>,
 }
 
+/// Distinguishes a topic from an earlier one with the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TopicId(pub [u64; 2]);
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicState {
     pub id: TopicId,
-    /// Whether the topic had records before the job's first, and no operator has declared them to be the job's.
-    pub has_earlier_records: bool,
+    /// Whether the topic had records before the job's first, and no operator has declared them to be the job's, or whether another
+    /// job has written the rows outside a table's filter.
+    pub has_foreign_records: bool,
     /// Whether the job has skipped a `TRUNCATE` or a `DROP` in order to keep the topic's rows.
     pub keeps_rows: bool,
     pub accepts_missing_deletes: bool,
@@ -37,7 +41,7 @@ pub(crate) struct RemovedTable {
     pub rule: RuleFacts,
     /// See `TableForm::key`.
     pub key: Option<String>,
-    /// See `Reconciliation` for these two.
+    /// See `TopicRepair` for these two.
     pub is_requested: bool,
     pub is_stale: bool,
 }
@@ -70,6 +74,8 @@ pub(crate) enum SurplusKeys {
     Unconfirmed,
     /// The key may belong to another writer.
     Shared,
+    /// The key may belong to a former writer, because the job cannot evaluate the table's filter on a record.
+    Unattributed,
 }
 
 impl Ledger {
@@ -80,15 +86,15 @@ impl Ledger {
     /// `has_other_writer` says whether another table, of this job or another, has records with the same name.
     pub(crate) fn surplus_keys(&self, owner: &RowOwner, rule: RuleFacts, has_other_writer: bool) -> SurplusKeys {
         let topic = self.topic(&owner.topic);
-        // A record cannot be turned back into a row, so no filter can be evaluated on it.
-        let is_ambiguous = rule.is_merged || has_other_writer || rule.has_filter && topic.has_earlier_records;
         if rule.skips_deletes || topic.keeps_rows {
             SurplusKeys::Kept
         } else if !owner.origin.is_empty() {
             SurplusKeys::Deleted
-        } else if is_ambiguous {
+        } else if rule.is_merged || has_other_writer {
             SurplusKeys::Shared
-        } else if topic.has_earlier_records {
+        } else if topic.has_foreign_records && rule.has_filter {
+            SurplusKeys::Unattributed
+        } else if topic.has_foreign_records {
             SurplusKeys::Unconfirmed
         } else {
             SurplusKeys::Deleted
@@ -152,8 +158,8 @@ pub(crate) enum DeleteObstacle {
     NoKey,
     #[error("other writers' records have the same table name, so the job does not know which keys are its own")]
     Shared,
-    #[error("the topic had records before the job began, which may not be the job's")]
-    EarlierRecords,
+    #[error("the topic has records that the job has not written, so it does not know which keys are its own")]
+    ForeignRecords,
 }
 
 impl DeleteObstacle {
@@ -190,8 +196,8 @@ mod tests {
 
     #[test]
     fn only_keys_that_are_known_to_be_the_jobs_are_deleted() {
-        use SurplusKeys::{Deleted, Kept, Shared, Unconfirmed};
-        let decide = |has_earlier_records, has_origin: bool, rule, has_other_writer| {
+        use SurplusKeys::{Deleted, Kept, Shared, Unattributed, Unconfirmed};
+        let decide = |has_foreign_records, has_origin: bool, rule, has_other_writer| {
             let owner = RowOwner {
                 topic: "t".into(),
                 table: TableName::new("s", "t"),
@@ -199,7 +205,7 @@ mod tests {
                 commit_times: Vec::new(),
             };
             let mut ledger = Ledger::default();
-            ledger.topics.entry("t".into()).or_default().has_earlier_records = has_earlier_records;
+            ledger.topics.entry("t".into()).or_default().has_foreign_records = has_foreign_records;
             ledger.surplus_keys(&owner, rule, has_other_writer)
         };
         let plain = RuleFacts::default();
@@ -210,7 +216,7 @@ mod tests {
         assert_eq!(decide(false, false, filtered, false), Deleted);
         assert_eq!(decide(true, true, filtered, true), Deleted);
         assert_eq!(decide(true, false, plain, false), Unconfirmed);
-        assert_eq!(decide(true, false, filtered, false), Shared);
+        assert_eq!(decide(true, false, filtered, false), Unattributed);
         assert_eq!(decide(false, false, plain, true), Shared);
         assert_eq!(
             decide(

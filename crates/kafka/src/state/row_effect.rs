@@ -18,7 +18,9 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, intent: &Chang
         after: &new.definition,
         intent,
     };
+    let partitions = change.before.partitioning.as_ref().zip(change.after.partitioning.as_ref());
     let keeps_rows = !intent.removes_rows()
+        && !partitions.is_some_and(|(old, new)| old.lists_more_than(new))
         && !intent.ignores_errors
         && change.before.engine == change.after.engine
         && changed_filter(old, new, intent).is_none()
@@ -37,7 +39,8 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, intent: &Chang
         let is_zoned = change.after.zoned_columns().any(|zoned| zoned.name == column.name);
         let is_kept = match change.origin(&column.name) {
             Some(old) => keeps_values(old, column) && !is_zoned,
-            None => is_null_everywhere(column),
+            // The records still have the values of a column that the statement has dropped and added again.
+            None => is_null_everywhere(column) && change.before.column(&column.name).is_none(),
         };
         let mut unique = change.after.indexes.iter().filter(|index| index.is_unique());
         let may_be_in_key = unique.any(|index| index.columns().any(|name| name == column.name));

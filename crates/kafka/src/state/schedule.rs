@@ -2,15 +2,17 @@
 //!
 //! `table_changes` finds the changes, and `applier::tables` commits the result together with the event.
 
-use peer_replication::stream::{CopyRow, ExistingRowsAction, Reconciliation, RowEffect};
+use peer_replication::stream::{CopyRow, ExistingRowsAction, RowEffect, TopicRepair};
 use peer_schema::sql::name::TableName;
 
 use crate::format::error::FormatError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum ChangeCause {
     /// The table has joined the job, and is to be copied.
     Joined,
+    /// A statement has created the table, whose topic may have the rows of a predecessor.
+    Created,
     /// `peer resync`.
     Requested,
     /// An update of the table's rule, or of the encoding.
@@ -25,7 +27,7 @@ pub(crate) enum Cause {
 pub(crate) struct UnloggedChange {
     /// The table's name on the source after the event.
     pub table: TableName,
-    pub cause: Cause,
+    pub cause: ChangeCause,
     pub effect: RowEffect,
     /// The table's copy before the event.
     pub earlier: Option<CopyRow>,
@@ -39,7 +41,7 @@ pub(crate) struct UnloggedChange {
 
 /// What the decision needs to know about the job and the table's topic.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Circumstances {
+pub(crate) struct TopicCircumstances {
     pub job_has_copy: bool,
     pub has_records: bool,
     /// Whether the job could delete none of the topic's keys anyway, because it keeps deleted rows.
@@ -55,26 +57,33 @@ pub(crate) enum Treatment {
     /// Like `Copy`, after a record that tells consumers to discard the table's rows.
     Replace,
     /// The table is marked for a reconciliation, or as stale.
-    Reconcile(Reconciliation),
+    Reconcile(TopicRepair),
 }
 
 impl UnloggedChange {
     /// Whether consumers have rows that no delete can reach.
-    pub(crate) fn strands_rows(&self, on: Circumstances) -> bool {
-        on.has_records && !on.keeps_rows && !(self.has_key && self.had_key) && !(self.is_first_copy() && on.is_shared)
+    pub(crate) fn strands_rows(&self, on: TopicCircumstances) -> bool {
+        let is_new = self.is_first_copy() || self.cause == ChangeCause::Created;
+        on.has_records && !on.keeps_rows && !(self.has_key && self.had_key) && !(is_new && on.is_shared)
     }
 
-    pub(crate) fn treatment(&self, on: Circumstances) -> Treatment {
+    pub(crate) fn treatment(&self, on: TopicCircumstances) -> Treatment {
         let earlier = self.earlier.as_ref();
         let is_first_copy = self.is_first_copy();
         let is_partial = !on.job_has_copy
-            && !matches!(self.cause, Cause::Joined | Cause::Requested)
+            && !matches!(
+                self.cause,
+                ChangeCause::Joined | ChangeCause::Created | ChangeCause::Requested
+            )
             && earlier.is_none_or(|row| row.reconciliation.is_partial);
         if is_first_copy && (!on.has_records || on.is_shared) {
             return Treatment::Copy;
         }
+        if self.cause == ChangeCause::Created && (!on.has_records || on.is_shared || on.keeps_rows || !self.has_key) {
+            return Treatment::Nothing;
+        }
         let is_copying = earlier.is_some_and(|row| !row.is_done && row.old_rows.is_none());
-        if self.cause == Cause::Truncated && (on.keeps_rows || !self.has_key) {
+        if self.cause == ChangeCause::Truncated && (on.keeps_rows || !self.has_key) {
             return Treatment::Nothing;
         }
         if !self.has_key {
@@ -87,13 +96,15 @@ impl UnloggedChange {
         let open = earlier.filter(|row| row.is_reconciling() || row.reconciliation.is_stale);
         let open = open.map(|row| row.reconciliation);
         let effect = open.map_or(self.effect, |open| open.effect.max(self.effect));
-        let is_requested = matches!(self.cause, Cause::Joined | Cause::Requested | Cause::Updated)
-            || is_copying
+        let is_requested = matches!(
+            self.cause,
+            ChangeCause::Joined | ChangeCause::Requested | ChangeCause::Updated
+        ) || is_copying
             || open.is_some_and(|open| open.is_requested && !open.is_stale);
         // The old keys would be deleted, and their rows would count as missing under the new ones.
-        let would_lose_rows = is_partial && (effect == RowEffect::Keys || self.cause == Cause::Moved);
+        let would_lose_rows = is_partial && (effect == RowEffect::Keys || self.cause == ChangeCause::Moved);
         let stays_stale = open.is_some_and(|open| open.is_stale) && (is_partial || !is_requested);
-        Treatment::Reconcile(Reconciliation {
+        Treatment::Reconcile(TopicRepair {
             effect,
             is_requested,
             is_partial,
@@ -105,7 +116,7 @@ impl UnloggedChange {
     /// Whether the job has yet to publish the table's first row.
     fn is_first_copy(&self) -> bool {
         let has_not_begun = |row: &CopyRow| !row.is_done && row.old_rows.is_none() && row.rows == 0 && row.cursor.is_none();
-        self.cause == Cause::Joined || self.earlier.as_ref().is_some_and(has_not_begun)
+        self.cause == ChangeCause::Joined || self.earlier.as_ref().is_some_and(has_not_begun)
     }
 }
 
@@ -131,14 +142,14 @@ impl Treatment {
 mod tests {
     use super::*;
 
-    const USUAL: Circumstances = Circumstances {
+    const USUAL: TopicCircumstances = TopicCircumstances {
         job_has_copy: true,
         has_records: true,
         keeps_rows: false,
         is_shared: false,
     };
 
-    fn change(cause: Cause, effect: RowEffect, earlier: Option<CopyRow>) -> UnloggedChange {
+    fn change(cause: ChangeCause, effect: RowEffect, earlier: Option<CopyRow>) -> UnloggedChange {
         UnloggedChange {
             table: TableName::new("s", "t"),
             cause,
@@ -151,8 +162,8 @@ mod tests {
     }
 
     /// Returns the table's copy after these events, of which none has been reconciled.
-    fn after(events: &[(Cause, RowEffect)], on: Circumstances) -> CopyRow {
-        let next = |earlier: Option<CopyRow>, (cause, effect): &(Cause, RowEffect)| {
+    fn after(events: &[(ChangeCause, RowEffect)], on: TopicCircumstances) -> CopyRow {
+        let next = |earlier: Option<CopyRow>, (cause, effect): &(ChangeCause, RowEffect)| {
             let change = change(*cause, *effect, earlier.clone());
             change.treatment(on).apply(&change.table, earlier.as_ref())
         };
@@ -162,7 +173,10 @@ mod tests {
     #[test]
     fn later_event_does_not_weaken_an_open_reconciliation() {
         let row = after(
-            &[(Cause::Requested, RowEffect::Keys), (Cause::Statement, RowEffect::Values)],
+            &[
+                (ChangeCause::Requested, RowEffect::Keys),
+                (ChangeCause::Statement, RowEffect::Values),
+            ],
             USUAL,
         );
         assert!(row.is_reconciling() && row.reconciliation.is_requested);
@@ -171,15 +185,19 @@ mod tests {
 
     #[test]
     fn job_without_a_copy_publishes_missing_rows_only_on_request() {
-        let on = Circumstances {
+        let on = TopicCircumstances {
             job_has_copy: false,
             ..USUAL
         };
-        assert!(after(&[(Cause::Updated, RowEffect::Rows)], on).reconciliation.is_partial);
+        assert!(
+            after(&[(ChangeCause::Updated, RowEffect::Rows)], on)
+                .reconciliation
+                .is_partial
+        );
         let rekeyed = [
-            (Cause::Statement, RowEffect::Keys),
-            (Cause::Updated, RowEffect::Rows),
-            (Cause::Requested, RowEffect::Rows),
+            (ChangeCause::Statement, RowEffect::Keys),
+            (ChangeCause::Updated, RowEffect::Rows),
+            (ChangeCause::Requested, RowEffect::Rows),
         ];
         assert!(after(&rekeyed[..2], on).reconciliation.is_stale);
         let requested = after(&rekeyed, on);
@@ -188,17 +206,17 @@ mod tests {
 
     #[test]
     fn copy_into_a_topic_with_records_is_a_reconciliation() {
-        let joined = change(Cause::Joined, RowEffect::Rows, None);
+        let joined = change(ChangeCause::Joined, RowEffect::Rows, None);
         assert!(matches!(joined.treatment(USUAL), Treatment::Reconcile(_)));
         assert_eq!(
-            joined.treatment(Circumstances {
+            joined.treatment(TopicCircumstances {
                 has_records: false,
                 ..USUAL
             }),
             Treatment::Copy
         );
         assert_eq!(
-            joined.treatment(Circumstances {
+            joined.treatment(TopicCircumstances {
                 is_shared: true,
                 ..USUAL
             }),
@@ -210,10 +228,10 @@ mod tests {
     fn table_without_a_key_strands_only_rows_that_were_published() {
         let keyless = UnloggedChange {
             has_key: false,
-            ..change(Cause::Statement, RowEffect::Values, None)
+            ..change(ChangeCause::Statement, RowEffect::Values, None)
         };
         assert!(keyless.strands_rows(USUAL));
-        assert!(!keyless.strands_rows(Circumstances {
+        assert!(!keyless.strands_rows(TopicCircumstances {
             has_records: false,
             ..USUAL
         }));

@@ -15,14 +15,16 @@ use peer_replication::stream::{
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
+use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
-use crate::format::form::{RowOwner, TableForm};
+use crate::format::form::TableForm;
+use crate::format::row_owner::RowOwner;
 use crate::state::ledger::{RemovedTable, RuleFacts};
 use crate::state::row_effect;
-use crate::state::schedule::{Cause, UnloggedChange};
+use crate::state::schedule::{ChangeCause, UnloggedChange};
 
 #[derive(Debug)]
-pub(crate) struct TableChanges {
+pub(crate) struct EventOutcome {
     pub progress: Progress,
     pub changed: Vec<UnloggedChange>,
     pub removed: Vec<RemovedTable>,
@@ -43,13 +45,13 @@ struct Touched {
     from: Option<TableName>,
     to: TableName,
     /// `None` if the statement has left the table's rows as they are, or has created it.
-    change: Option<(Cause, RowEffect)>,
+    change: Option<(ChangeCause, RowEffect)>,
 }
 
 impl Before<'_> {
     /// # Errors
     /// The rule for the new name of a table does not match its columns.
-    pub(crate) fn after_ddl(self, ddl: &Ddl, wanted: &TableSelector) -> Result<TableChanges, Vec<Diagnostic>> {
+    pub(crate) fn after_ddl(self, ddl: &Ddl, wanted: &TableSelector) -> Result<EventOutcome, Vec<Diagnostic>> {
         let before = self.progress;
         let mut outcome = DdlOutcome::begin(before, ddl, wanted);
         let mut touched = Vec::new();
@@ -76,7 +78,7 @@ impl Before<'_> {
             .filter_map(|each| Some((each, table_of(&progress, &each.to)?)))
             .collect();
         let is_gone = |old: &&&TableSchema| !present.iter().any(|(_, new)| self.have_same_rows(old, new));
-        Ok(TableChanges {
+        Ok(EventOutcome {
             changed: present
                 .iter()
                 .filter_map(|(each, new)| self.change_of(each, new, &vacated))
@@ -87,7 +89,7 @@ impl Before<'_> {
     }
 
     /// Returns the changes for an update of the job's tables, or a request to resynchronize some.
-    pub(crate) fn after_scope_change(self, change: &ScopeChange) -> TableChanges {
+    pub(crate) fn after_scope_change(self, change: &ScopeChange) -> EventOutcome {
         let before = self.progress;
         let begun = |by: &Replacement| CopyRow {
             since: by.since.clone(),
@@ -99,28 +101,35 @@ impl Before<'_> {
             let is_requested =
                 change.restart.is_some() || before.scope.as_ref().is_some_and(|scope| scope.is_older(&change.scope, name));
             let cause = match old {
-                None => Cause::Joined,
-                Some(_) if is_requested => Cause::Requested,
-                Some(_) => Cause::Updated,
+                None => ChangeCause::Joined,
+                Some(_) if is_requested => ChangeCause::Requested,
+                Some(_) => ChangeCause::Updated,
             };
             let earlier = old.and_then(|_| copy_of(before, name));
             self.change(&by.table, old, earlier, cause, RowEffect::Rows)
         };
         let abandoned = before.tables.iter().filter(|table| change.abandons(&table.name));
-        TableChanges {
+        let moved = change.copied.iter().filter_map(|by| {
+            let old = table_of(before, &by.table.name).filter(|old| !self.have_same_rows(old, &by.table))?;
+            Some(RemovedTable {
+                is_requested: true,
+                ..self.removal(old)
+            })
+        });
+        EventOutcome {
             progress: change.progress_after(before.clone(), change.copied.iter().map(begun).collect()),
             changed: change.copied.iter().map(changed).collect(),
-            removed: abandoned.map(|table| self.removal(table)).collect(),
+            removed: abandoned.map(|table| self.removal(table)).chain(moved).collect(),
         }
     }
 
     /// Returns the changes for a new job with this progress.
-    pub(crate) fn after_start(self, progress: Progress) -> TableChanges {
+    pub(crate) fn after_start(self, progress: Progress) -> EventOutcome {
         let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
         let joined = progress.tables.iter().filter(|table| copied.contains(&table.name));
-        TableChanges {
+        EventOutcome {
             changed: joined
-                .map(|table| self.change(table, None, None, Cause::Joined, RowEffect::Rows))
+                .map(|table| self.change(table, None, None, ChangeCause::Joined, RowEffect::Rows))
                 .collect(),
             removed: Vec::new(),
             progress,
@@ -128,12 +137,13 @@ impl Before<'_> {
     }
 
     /// Returns the changes for a job whose topics were written with the options `recorded`.
-    pub(crate) fn after_encoding_change(self, recorded: &RecordSpec) -> TableChanges {
+    pub(crate) fn after_encoding_change(self, recorded: &RecordSpec) -> EventOutcome {
         let changed = |table: &TableSchema| {
-            let (old, new) = (
-                TableForm::new(recorded, table).ok()?,
-                TableForm::new(self.records, table).ok()?,
-            );
+            let new = self.form(table)?;
+            let Ok(old) = Encoder::form_of(recorded, table) else {
+                let earlier = copy_of(self.progress, &table.name);
+                return Some(self.change(table, Some(table), earlier, ChangeCause::Updated, RowEffect::Keys));
+            };
             let may_be_key = |name: &str| {
                 table
                     .on_target()
@@ -160,7 +170,7 @@ impl Before<'_> {
             };
             Some(UnloggedChange {
                 table: table.name.clone(),
-                cause: Cause::Updated,
+                cause: ChangeCause::Updated,
                 effect,
                 earlier: copy_of(self.progress, &table.name).cloned(),
                 has_key: new.key.is_some(),
@@ -170,7 +180,7 @@ impl Before<'_> {
                 }),
             })
         };
-        TableChanges {
+        EventOutcome {
             progress: self.progress.clone(),
             changed: self.progress.tables.iter().filter_map(changed).collect(),
             removed: Vec::new(),
@@ -185,7 +195,7 @@ impl Before<'_> {
         wanted: &TableSelector,
         touched: &mut Vec<Touched>,
     ) -> Result<(), Vec<Diagnostic>> {
-        const OTHER_ROWS: Option<(Cause, RowEffect)> = Some((Cause::Statement, RowEffect::Rows));
+        const OTHER_ROWS: Option<(ChangeCause, RowEffect)> = Some((ChangeCause::Statement, RowEffect::Rows));
         let in_place = |name: &TableName, change| Touched {
             from: Some(name.clone()),
             to: name.clone(),
@@ -205,7 +215,7 @@ impl Before<'_> {
                     let loses_cursor = is_half_copied && key_differs(old, &new);
                     row_effect::of_alteration(old, &new, &ddl.intent).max(loses_cursor.then_some(RowEffect::Values))
                 });
-                touched.push(in_place(name, effect.map(|effect| (Cause::Statement, effect))));
+                touched.push(in_place(name, effect.map(|effect| (ChangeCause::Statement, effect))));
                 outcome.invalidate_ghosts(name);
                 outcome.put(new);
             }
@@ -220,7 +230,7 @@ impl Before<'_> {
                 touched.extend(step.tables().into_iter().map(|name| in_place(name, OTHER_ROWS)));
             }
             (DdlStep::Truncate { table }, _) => {
-                touched.push(in_place(table, Some((Cause::Truncated, RowEffect::Rows))));
+                touched.push(in_place(table, Some((ChangeCause::Truncated, RowEffect::Rows))));
                 outcome.invalidate_ghosts(table);
             }
             (DdlStep::Rename { pairs, moved }, _) => {
@@ -261,12 +271,12 @@ impl Before<'_> {
                 let forms = self.form(old).zip(self.form(new));
                 let of_forms = forms.map_or(Some(RowEffect::Keys), |(old, new)| row_effect::of_forms(&old, &new));
                 let effect = change.map(|(_, effect)| effect).max(of_forms)?;
-                (change.map_or(Cause::Statement, |(cause, _)| cause), effect)
+                (change.map_or(ChangeCause::Statement, |(cause, _)| cause), effect)
             }
-            (None, _) if origin.is_some() => (Cause::Moved, RowEffect::Rows),
-            (None, _) if replaced.is_some() || self.removed_rows(new).is_some() => (Cause::Statement, RowEffect::Rows),
-            (None, Some(_)) => (Cause::Joined, RowEffect::Rows),
-            (None, None) => return None,
+            (None, _) if origin.is_some() => (ChangeCause::Moved, RowEffect::Rows),
+            (None, _) if replaced.is_some() || self.removed_rows(new).is_some() => (ChangeCause::Statement, RowEffect::Rows),
+            (None, Some(_)) => (ChangeCause::Joined, RowEffect::Rows),
+            (None, None) => (ChangeCause::Created, RowEffect::Rows),
         };
         Some(self.change(new, stayed.or(replaced), earlier, cause, effect))
     }
@@ -277,7 +287,7 @@ impl Before<'_> {
         new: &TableSchema,
         old: Option<&TableSchema>,
         earlier: Option<&CopyRow>,
-        cause: Cause,
+        cause: ChangeCause,
         effect: RowEffect,
     ) -> UnloggedChange {
         let new_form = self.form(new);
@@ -332,7 +342,7 @@ impl Before<'_> {
     }
 
     fn form(self, table: &TableSchema) -> Option<TableForm> {
-        TableForm::new(self.records, table).ok()
+        Encoder::form_of(self.records, table).ok()
     }
 }
 

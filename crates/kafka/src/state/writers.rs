@@ -6,7 +6,7 @@ use itertools::Itertools;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
-use crate::format::form::RowOwner;
+use crate::format::row_owner::RowOwner;
 use crate::state::ledger::{Ledger, RuleFacts, SurplusKeys};
 
 #[derive(Debug)]

@@ -113,20 +113,24 @@ pub fn overlaps_with_job(spec: &JobSpec, other: &JobSpec, own: &[JobTableInfo]) 
     writers
 }
 
-/// Whether `other` may write to the table `target` on the same target as `spec`.
-pub fn shares_table(spec: &JobSpec, other: &JobSpec, target: &TableName) -> bool {
-    spec.name != other.name && has_same_target(spec, other) && !writers_into(other, target).is_empty()
+/// Whether `other` may write to the table `target` on the same target as `spec`. `is_same_server` says whether both are known to
+/// reach the same server or cluster, whatever their addresses.
+pub fn shares_table(spec: &JobSpec, other: &JobSpec, is_same_server: bool, target: &TableName) -> bool {
+    let is_same_target = has_same_target(spec, other) || is_same_server && topic_prefix(spec) == topic_prefix(other);
+    spec.name != other.name && is_same_target && !writers_into(other, target).is_empty()
 }
 
 /// Whether both jobs write to the same server address and, for Kafka, use the same topic prefix.
 pub fn has_same_target(spec: &JobSpec, other: &JobSpec) -> bool {
-    let [prefix, other_prefix] = [spec, other].map(|job| match &job.sink.kind {
+    let (one, two) = (spec.sink.endpoint(), other.sink.endpoint());
+    topic_prefix(spec) == topic_prefix(other) && one.host.eq_ignore_ascii_case(&two.host) && one.port == two.port
+}
+
+fn topic_prefix(job: &JobSpec) -> Option<&str> {
+    match &job.sink.kind {
         SinkSpec::Mysql(_) => None,
         SinkSpec::Kafka(sink) => Some(&sink.records.topic_prefix),
-    });
-    let one = spec.sink.endpoint();
-    let other = other.sink.endpoint();
-    prefix == other_prefix && one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
+    }
 }
 
 fn writers_into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {

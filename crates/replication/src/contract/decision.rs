@@ -100,6 +100,8 @@ impl Tenancy {
             TwoWaySlice,
         };
         match (event, self.kind, self.occupancy) {
+            // The records of old rows lack the default of a new column.
+            (E::SafeChange, Topic, _) => Resync,
             (E::SafeChange, _, _) => Apply,
             (E::UnsafeChange, _, _) => Resync,
             // The new table receives only the job's own writes.
@@ -111,7 +113,7 @@ impl Tenancy {
             (E::OnlineChange, _, _) => Resync,
 
             // A topic has no definition to protect, and every statement that may change its rows is followed by a reconciliation.
-            (E::UpdateKey | E::SurplusRow, Topic, _) | (E::NarrowRule, Topic, Exclusive) => Apply,
+            (E::UpdateKey | E::RenameTable, Topic, _) | (E::SurplusRow | E::NarrowRule, Topic, Exclusive) => Apply,
             (E::NarrowColumn | E::ConvertColumn | E::RenameColumn | E::DropColumn, Topic, _) => Resync,
             // The job cannot tell its keys from those of the other writers.
             (E::Cascade, Topic, _) | (_, Topic, Shards | ForeignRows) => Stop,

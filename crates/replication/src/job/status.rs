@@ -114,6 +114,9 @@ pub struct SinkStatus {
     /// Why the sink is blocked; `None` if it is not. The reason is either the source task's last error, or that no peer is
     /// eligible to run the source task.
     pub reason: Option<Diagnostic>,
+    /// Why the target may differ from the source until an operator acts, although changes still arrive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<Diagnostic>,
     /// The sink's epoch; 0 until it has acquired the fence.
     pub epoch: Epoch,
     pub source: Option<NodeId>,

@@ -28,7 +28,7 @@ pub use lag::{BEHIND_MS, LagClock, as_ms};
 pub use log_details::{LogAuthor, LogDetails, RowLocation};
 pub use origin::{MARKER_TABLE, Origin};
 pub use position::{DumpStart, FIRST_EVENT, Position};
-pub use progress::{CopyRow, ExistingRowsAction, Progress, Reconciliation, RowEffect};
+pub use progress::{CopyRow, ExistingRowsAction, Progress, RowEffect, TopicRepair};
 pub use progress_edit::{ListEdit, ProgressEdit, Resumption};
 pub use reader_event::ReaderEvent;
 pub use resync_step::{ComparedChunk, ResyncAnswer, ResyncCounts, ResyncStep, RowHash, StepContent};

@@ -103,13 +103,13 @@ pub struct CopyRow {
     #[serde(default, skip_serializing_if = "ResyncCounts::is_zero")]
     pub resync: ResyncCounts,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub reconciliation: Reconciliation,
+    pub reconciliation: TopicRepair,
 }
 
 /// How a table is reconciled with its topic (docs/algorithms/reconciliation.md). Only a Kafka sink sets these fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Reconciliation {
+pub struct TopicRepair {
     /// The greatest effect among the events that have yet to be reconciled.
     pub effect: RowEffect,
     /// Whether it runs whatever the table's size, because an operator or the initial copy needs it.
@@ -147,7 +147,7 @@ impl CopyRow {
             since: TransactionSet::default(),
             old_rows: ExistingRowsAction::None,
             resync: ResyncCounts::default(),
-            reconciliation: Reconciliation::default(),
+            reconciliation: TopicRepair::default(),
         }
     }
 
@@ -164,6 +164,12 @@ impl CopyRow {
     /// Whether the table's topic may differ from it, because its reconciliation has not ended.
     pub fn is_reconciling(&self) -> bool {
         self.old_rows == ExistingRowsAction::Published && !self.is_done
+    }
+
+    /// Whether the table's reconciliation must still read its topic. Once its old keys are deleted, a table with a new key is
+    /// simply copied.
+    pub fn needs_fold(&self) -> bool {
+        self.is_reconciling() && (self.reconciliation.effect != RowEffect::Keys || self.reconciliation.is_deferred)
     }
 
     /// Whether the target table may have stale rows, because its resynchronization has not ended.

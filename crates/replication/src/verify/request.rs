@@ -10,7 +10,6 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::job::kafka::RecordSpec;
 use crate::stream::transaction_set::TransactionSet;
 use crate::verify::outline::TableOutline;
 
@@ -56,7 +55,8 @@ pub enum RowsRequest {
     RecordDigests {
         /// The range begins after this key. `None` if it begins with the first row.
         low: Option<Key>,
-        records: Box<RecordSpec>,
+        /// The `RecordSpec` with which the job writes.
+        records: serde_json::Value,
         /// The seed of all hashes.
         salt: u64,
     },

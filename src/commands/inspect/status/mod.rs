@@ -139,6 +139,9 @@ pub struct StatusView {
     /// See `Cutover::awaits_rejoin`.
     #[serde(skip)]
     pub awaits_rejoin: bool,
+    /// See `SinkStatus::stale`.
+    #[serde(skip)]
+    pub stale: Option<Diagnostic>,
     /// What becomes of the views, stored programs and accounts; absent unless the target is a copy of whole schemas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,
@@ -362,6 +365,7 @@ impl StatusView {
     pub fn fill_from_sink(&mut self, sink: &SinkStatus) {
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.work.clone_from(&sink.work);
+        self.stale.clone_from(&sink.stale);
         self.sink.reason_code = sink.reason.as_ref().map(|reason| reason.code);
         // Until the sink has acquired the fence (epoch 0), the job table's position is more accurate than the sink's.
         if sink.epoch.0 > 0 {

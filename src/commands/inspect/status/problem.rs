@@ -107,6 +107,7 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
         .or_else(|| binlog_at_risk(view))
         .or_else(|| busy(view).filter(|_| is_behind))
         .or_else(|| slow(view))
+        .or_else(|| view.stale.as_ref().map(Problem::from))
         .or_else(|| differing(view))
         .or_else(|| held_by_operator(view))
         .or_else(|| switching(view))
