@@ -26,7 +26,11 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
         _ => "table = '/s|t|t_x/'\nto = { table = \"t\" }\nmerge = true",
     };
     let sink = "topics.partitions = 3";
-    cluster.start_kafka_job(sink);
+    if let Err(refusal) = cluster.try_cli(&["submit", &cluster.kafka_job_file(sink), "--allow-missing"]) {
+        assert!(refusal.contains("PEER1836"), "{refusal}");
+        return Reaction::Stop;
+    }
+    cluster.await_applied();
     if event == TableEvent::NarrowRule {
         let file = cluster.kafka_job_file(sink);
         let text = std::fs::read_to_string(&file).unwrap();
@@ -42,10 +46,7 @@ pub fn observe(source: Server, tenancy: Tenancy, event: TableEvent) -> Reaction 
         status["failure"].is_object() || has_rule && executed.is_subset_of(&applied) && is_settled(status)
     });
     if status["failure"].is_object() {
-        assert!(
-            ["PEER1513", "PEER1836"].contains(&status["problem"]["code"].as_str().unwrap()),
-            "{status:#}"
-        );
+        assert_eq!(status["problem"]["code"], "PEER1513", "{status:#}");
         return Reaction::Stop;
     }
     let table = if event == TableEvent::RenameTable { "{}.t_x" } else { "{}.t" };

@@ -207,6 +207,7 @@ fn peer1514_large_table_is_stale_until_it_is_resynchronized() {
     cluster.on_source(&["TRUNCATE {}.t", "INSERT INTO {}.t VALUES (99, 'new')"]);
     cluster.await_status("the table is stale", |status| status["problem"]["code"] == "PEER1514");
     cluster.peers.restart_all();
+    assert_eq!(cluster.await_state("streaming")["situation"], "differs");
     let fix = PrintedFix::await_for(&cluster, "PEER1514");
     cluster.on_source(&["INSERT INTO {}.t VALUES (100, 'later')"]);
     until("new changes still arrive", || {
@@ -471,7 +472,7 @@ fn limit_counts_only_the_keys_that_remain() {
 fn change_of_key_resumes_after_a_kill() {
     let mut cluster = with_rows("rekeykill", 20_000);
     cluster.start_kafka_job("[link]\nrate = '500 kB/s'");
-    cluster.on_source(&["ALTER TABLE {}.t DROP PRIMARY KEY, ADD PRIMARY KEY (id, v(9))"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD k INT NOT NULL, DROP PRIMARY KEY, ADD PRIMARY KEY (id, k)"]);
     cluster.await_status("some rows have their new key", |status| {
         status["copy"]["tables_detail"][0]["resync"]["written"].as_u64() > Some(0)
     });

@@ -103,10 +103,10 @@ impl Tenancy {
             // The records of old rows lack the default of a new column.
             (E::SafeChange, Topic, _) => Resync,
             (E::SafeChange, _, _) => Apply,
+            (E::UnsafeChange | E::OnlineChange, Topic, Shards | ForeignRows) => Stop,
             (E::UnsafeChange, _, _) => Resync,
             // The new table receives only the job's own writes.
             (E::OnlineChange, Mirror, Exclusive) => Rebuild,
-            (E::OnlineChange, Topic, Shards | ForeignRows) => Stop,
             // Without a `reverse_job`, a resynchronization could overwrite the other site's changes.
             (E::OnlineChange, TwoWay | TwoWaySlice, Exclusive | Shards) | (E::OnlineChange, Shared | SharedArchive, Exclusive) => Apply,
             // No row count can show that the tool has omitted no row.
