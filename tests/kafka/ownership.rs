@@ -158,10 +158,21 @@ fn p15_slice_does_not_delete_the_keys_of_a_purged_job_with_another_broker_addres
 
 #[test]
 #[ignore = "needs Kafka"]
-fn filtered_job_that_is_submitted_again_does_not_hide_missing_deletes() {
+fn filtered_job_owns_its_keys_after_a_purge() {
     let cluster = with_shards("again", "table = 't'\nwhere = 'id < 100'");
     cluster.start_kafka_job("");
     cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.on_source(&["DELETE FROM {}.t"]);
+    cluster.start_kafka_job("");
+    cluster.assert_topic_equal("t");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn filtered_job_does_not_hide_that_it_cannot_delete_earlier_keys() {
+    let cluster = with_shards("earlier", "table = 't'\nwhere = 'id < 100'");
+    cluster.cli(&["submit", &other_job(&cluster, "table = 't'"), "--wait"]);
+    cluster.cli(&["purge", "other", "--yes"]);
     cluster.on_source(&["DELETE FROM {}.t"]);
     cluster.cli(&["submit", &cluster.kafka_job_file("")]);
     PrintedFix::await_for(&cluster, "PEER1513")
@@ -176,13 +187,12 @@ fn filtered_job_that_is_submitted_again_does_not_hide_missing_deletes() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn table_that_is_created_over_earlier_records_is_stale() {
+fn table_that_is_created_over_earlier_records_is_reconciled() {
     let cluster = with_shards("created", "");
     cluster.start_kafka_job("");
     cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
     cluster.on_source(&["DROP TABLE {}.u"]);
     cluster.start_kafka_job("");
     cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
-    PrintedFix::await_for(&cluster, "PEER1514").recover(&cluster);
     cluster.assert_topic_equal("u");
 }

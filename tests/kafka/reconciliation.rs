@@ -1,5 +1,6 @@
 //! A topic is made equal to its table by difference, and `peer verify` proves it.
 
+use itertools::Itertools;
 use serde_json::{Value, json};
 
 use crate::advice::printed_fix::PrintedFix;
@@ -148,7 +149,7 @@ fn p9_verify_reports_no_lag_as_a_difference() {
 fn only_safe_statements_start_no_reconciliation() {
     let cluster = TestCluster::builder("safe")
         .kafka(Broker::shared())
-        .columns("id INT PRIMARY KEY, v VARCHAR(9), n INT UNSIGNED, e ENUM('a'), price DECIMAL(5,2), f DOUBLE, g INT AS (n + 1) STORED")
+        .columns("id INT PRIMARY KEY, v VARCHAR(9), n INT UNSIGNED, e ENUM('a'), price DECIMAL(5,2), f DOUBLE")
         .build();
     cluster
         .on_source(&["INSERT INTO {}.t (id, v, n, e, price, f) VALUES (1, NULL, 7, 'a', 2.99, 1.75), (2, 'long', 8, 'a', 1, 2)"]);
@@ -174,6 +175,7 @@ fn only_safe_statements_start_no_reconciliation() {
         "MODIFY price DECIMAL(12,4)",
         "MODIFY v VARCHAR(200) NOT NULL",
         "MODIFY v VARCHAR(2) NOT NULL",
+        "ADD g INT AS (n + 1) STORED",
         "MODIFY g INT AS (n + 2) STORED",
         "CHANGE f weight INT",
         "DROP e, ADD e ENUM('a', 'b')",
@@ -495,4 +497,104 @@ fn update_of_the_name_on_the_target_moves_the_rows() {
     });
     cluster.await_up_to_date();
     assert_eq!(cluster.consumed("t"), []);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn repaired_row_leaves_its_old_partition() {
+    let cluster = TestCluster::builder("repartition")
+        .kafka(Broker::shared())
+        .columns("id INT PRIMARY KEY, g DECIMAL(5,1)")
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)"]);
+    cluster.start_kafka_job("topics.partitions = 3\npartition_columns = { '{}.t' = ['g'] }");
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY g DECIMAL(6,2)"]);
+    cluster.await_up_to_date();
+    let records = cluster.read_topic("{}.{}.t");
+    assert!(records.iter().any(|record| record.value["op"] == "d"), "some rows have moved");
+    let partitions = records.chunk_by(|one, other| one.partition == other.partition);
+    assert_eq!(
+        partitions.flat_map(fold).sorted().collect_vec(),
+        cluster.source_rows("SELECT * FROM {}.t")
+    );
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn rebuild_that_changes_other_columns_is_reconciled() {
+    let columns = "id INT PRIMARY KEY, a VARCHAR(5) COLLATE utf8mb4_bin, g INT AS (a = 'A') STORED";
+    let cluster = TestCluster::builder("rebuilt")
+        .kafka(Broker::shared())
+        .columns(columns)
+        .build();
+    cluster.on_source(&[
+        "INSERT INTO {}.t (id, a) VALUES (1, 'a')",
+        "SET sql_mode = 'ALLOW_INVALID_DATES'",
+        "CREATE TABLE {}.u (id INT PRIMARY KEY, d DATE, n INT)",
+        "INSERT INTO {}.u VALUES (1, '2020-02-31', 1)",
+    ]);
+    cluster.start_kafka_job("");
+    cluster.on_source(&[
+        "ALTER TABLE {}.t MODIFY a VARCHAR(5) COLLATE utf8mb4_general_ci",
+        "SET sql_mode = ''",
+        "ALTER TABLE {}.u MODIFY n BIGINT",
+    ]);
+    cluster.assert_topic_equal("t");
+    cluster.assert_topic_equal("u");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn converted_key_is_not_lost_by_a_job_without_a_copy() {
+    let mut cluster = TestCluster::builder("converted")
+        .kafka(Broker::shared())
+        .columns("id INT PRIMARY KEY, c VARCHAR(9) NOT NULL")
+        .build();
+    cluster.job.start = "now";
+    cluster.start_kafka_job("key_columns = { '{}.t' = ['c', 'id'] }");
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'a ')",
+        "ALTER TABLE {}.t MODIFY c CHAR(9) NOT NULL",
+    ]);
+    PrintedFix::await_for(&cluster, "PEER1514").recover(&cluster);
+    cluster.assert_topic_equal("t");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn only_table_of_a_fixed_topic_can_be_renamed() {
+    let cluster = with_rows("fixedtopic", 3);
+    cluster.start_kafka_job("topic = '{prefix}.{}.all'");
+    cluster.on_source(&["RENAME TABLE {}.t TO {}.u"]);
+    cluster.await_up_to_date();
+    assert_eq!(cluster.consumed("all"), cluster.source_rows("SELECT * FROM {}.u"));
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn verify_says_that_it_cannot_compare_a_shortened_row() {
+    let cluster = TestCluster::builder("shortened")
+        .kafka(Broker::shared())
+        .columns("id INT PRIMARY KEY, v LONGTEXT")
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, REPEAT('a', 2000000))"]);
+    cluster.start_kafka_job("oversized = 'skeleton'");
+    let output = cluster.peers.any().cli(&["verify", &cluster.job.name, "--json"]);
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        report.contains("not_compared") && report.contains("oversized rows"),
+        "{report}"
+    );
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn verify_finds_a_column_that_was_added_without_logging() {
+    let cluster = with_rows("unlogged", 3);
+    cluster.start_kafka_job("");
+    cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t ADD extra INT DEFAULT 3"]);
+    assert!(differing(&cluster, &["verify", &cluster.job.name]).contains("gained or lost extra"));
+    cluster.resync_topics();
+    cluster.assert_topic_equal("t");
+    assert_eq!(cluster.job_command("verify")["verdict"], "equal");
 }

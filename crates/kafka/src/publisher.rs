@@ -114,6 +114,10 @@ impl<'a> Publisher<'a> {
         encode(&mut self.encoder, &mut self.records).map_err(|error| error.diagnostic(self.sink))
     }
 
+    pub(crate) fn partition_of(&self, record: &Record) -> u32 {
+        record.partition_hash % self.topics[record.topic].1
+    }
+
     /// Gives access to the queued records, so that some can be dropped.
     pub(crate) fn queued(&mut self) -> &mut Vec<Record> {
         &mut self.records

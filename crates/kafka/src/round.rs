@@ -50,6 +50,8 @@ pub(crate) struct RoundMember {
     pub surplus: SurplusKeys,
     /// The kinds of change that the table's rule skips.
     pub skipped: Vec<RowKind>,
+    /// Whether `partition_columns` can move a row to another partition.
+    pub has_moving_rows: bool,
     pub state: RoundMemberState,
 }
 
@@ -60,7 +62,7 @@ impl RoundMember {
         match found {
             RowMatch::Equal => false,
             RowMatch::Missing => !self.plan.is_partial && is_wanted(RowKind::Insert),
-            RowMatch::Different => is_wanted(RowKind::Update),
+            RowMatch::Different | RowMatch::Shortened => is_wanted(RowKind::Update),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Nothing here writes to Kafka or disturbs the job's owner.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use peer_flow::disk::SpillFolder;
 use peer_replication::apply::RowDisplay;
 use peer_replication::job::JobSpec;
@@ -103,6 +105,7 @@ impl JobTopics {
             key_fields: form.key_fields,
             owns_all_keys: matches!(surplus, SurplusKeys::Deleted | SurplusKeys::Unconfirmed),
             is_shared: matches!(surplus, SurplusKeys::Shared | SurplusKeys::Unattributed),
+            has_shortened_rows: AtomicBool::new(false),
             has_expired_records,
         }))
     }
@@ -224,6 +227,7 @@ pub struct TopicRows {
     pub owns_all_keys: bool,
     /// Whether such a key may be either the job's or another writer's.
     is_shared: bool,
+    has_shortened_rows: AtomicBool,
     /// Whether consumers may have keys that the topic no longer has.
     pub has_expired_records: bool,
 }
@@ -243,9 +247,13 @@ impl TopicRows {
         &self.owner.topic
     }
 
-    /// Whether the topic has keys that the source lacks, and of which the job does not know whether they are its own.
-    pub fn has_unattributed_keys(&self) -> bool {
-        self.is_shared && self.fold.keys().count(0, FoldState::Unmatched) > 0
+    /// Returns what the comparison, once finished, has had to leave out.
+    pub fn omission(&self) -> Option<&'static str> {
+        if self.is_shared && self.fold.keys().count(0, FoldState::Unmatched) > 0 {
+            return Some("the topic has further keys, and the job cannot tell its own from other writers'");
+        }
+        let reason = "only the keys of oversized rows were compared, because their records lack values";
+        self.has_shortened_rows.load(Ordering::Relaxed).then_some(reason)
     }
 
     /// Returns the seed with which the source must hash its rows.
@@ -269,6 +277,10 @@ impl TopicRows {
         let mut keys = self.fold.keys();
         let kind = match keys.compare(row.id, row.digest)? {
             RowMatch::Equal => return Ok(None),
+            RowMatch::Shortened => {
+                self.has_shortened_rows.store(true, Ordering::Relaxed);
+                return Ok(None);
+            }
             RowMatch::Missing => DifferenceKind::Missing,
             RowMatch::Different => DifferenceKind::Different,
         };

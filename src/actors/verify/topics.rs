@@ -2,7 +2,7 @@
 //!
 //! The source's peer turns rows into the digests of their records, and `peer_kafka::verify` folds the topic on this peer.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use peer_replication::stream::Progress;
 use peer_replication::verify::{
     ColumnDifference, DifferenceKind, ExtraRows, KEYS_MAX, ListedDifference, Repair, RowsRequest, RowsResponse, TableResult,
 };
+use peer_schema::definition::TableDefinition;
 use peer_schema::printable::shortened;
 use peer_schema::row::{Key, Row};
 use peer_schema::table::TableSchema;
@@ -108,7 +109,8 @@ impl TopicComparison {
                     Err(error) if error.disposition() != Disposition::Fatal => return Err(error),
                     compared => compared.err().map(|error| error.message()),
                 };
-                let is_suspect = failure.is_some() || args.report.borrow().tables[index].differences > 0;
+                let found = args.report.borrow().tables[index].clone();
+                let is_suspect = failure.is_some() || found.differences > 0 || !found.definition_differences.is_empty();
                 if is_suspect && self.has_changed(&topics, table).await? {
                     args.report.send_modify(|report| report.tables[index] = blank);
                     failure = Some("the table was altered or reconciled during the comparison; repeat it".into());
@@ -126,6 +128,10 @@ impl TopicComparison {
 
     async fn compare_table(&self, args: &VerifyArgs, topics: &JobTopics, index: usize) -> Result<(), FlowError> {
         let table = &args.tables[index];
+        let outline = (args.query_source)(Arc::clone(table), RowsRequest::Outline).await?.outline;
+        let difference = column_difference(table, outline.ok_or(MALFORMED)?.definition.as_ref());
+        args.report
+            .send_modify(|report| report.tables[index].definition_differences.extend(difference));
         let Some(rows) = topics
             .load(table, self.other_writers.of(&self.spec), self.spill.clone())
             .await?
@@ -154,10 +160,8 @@ impl TopicComparison {
             requested_count: 0,
         };
         comparison.compare_source().await?;
-        if rows.has_unattributed_keys() {
-            let reason = "the topic has further keys, and the job cannot tell its own from other writers'".to_owned();
-            args.report.send_modify(|report| report.tables[index].left_out = Some(reason));
-        }
+        let omission = rows.omission().map(str::to_owned);
+        args.report.send_modify(|report| report.tables[index].left_out = omission);
         comparison.report_topic().await
     }
 
@@ -169,6 +173,17 @@ impl TopicComparison {
         };
         Ok(state(&self.progress().await?) != state(topics.progress()))
     }
+}
+
+/// Describes the columns that the source has gained or lost without the job's knowledge. The rows are compared without them.
+fn column_difference(table: &TableSchema, current: Option<&TableDefinition>) -> Option<String> {
+    let names = |definition: &TableDefinition| -> BTreeSet<String> {
+        let names = definition.columns.iter().map(|column| &column.name);
+        names.filter(|name| table.is_replicated(name)).cloned().collect()
+    };
+    let (known, current) = (names(&table.definition), names(current?));
+    let changed = known.symmetric_difference(&current).join(", ");
+    (!changed.is_empty()).then(|| format!("the source has gained or lost {changed}, so further rows may differ"))
 }
 
 fn removed_tables(topics: &JobTopics) -> impl Iterator<Item = TableResult> {

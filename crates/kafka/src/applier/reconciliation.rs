@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use itertools::Itertools;
 use peer_replication::stream::{Chunk, CopyRow, Progress, RowEffect, TopicRepair};
 use tracing::{info, warn};
@@ -13,10 +14,12 @@ use crate::client::error::ClientError;
 use crate::client::partition_reader::TopicExtent;
 use crate::error::KafkaError;
 use crate::fold::{FoldState, FoundRow, RowMatch};
+use crate::format::encoder::Encoder;
 use crate::format::record::{ChunkPosition, RecordSource};
 use crate::format::row_owner::RowOwner;
-use crate::format::stored::deletion;
+use crate::format::stored::{self, Deletion, RecordContent, deletion};
 use crate::meta_topic::now_us;
+use crate::record_writer::RecordWriter;
 use crate::round::{Phase, Round, RoundEvent, RoundMember, RoundMemberState};
 use crate::state::ledger::{DeleteObstacle, Ledger, SurplusKeys};
 use crate::state::table_changes::copy_of;
@@ -83,16 +86,32 @@ impl Reconciler<'_, '_> {
                 .publisher
                 .encode(|encoder, out| encoder.chunk(chunk.table, rows, ChunkPosition::default(), &source, out))?;
             let member = &self.applier.round.as_ref().expect("the chunk belongs to it").members[index];
+            let mut vacated = Vec::new();
             for record in std::mem::take(self.applier.publisher.queued()) {
                 let mut keys = fold.keys();
-                let found = match keys.hasher().record(&member.owner, &record) {
-                    Some((id, digest)) => keys.compare(id, digest)?,
-                    None => RowMatch::Missing,
+                let hashed = keys.hasher().record(&member.owner, &record);
+                let found = hashed.map_or(Ok(RowMatch::Missing), |(id, digest)| keys.compare(id, digest))?;
+                if !member.publishes(found) {
+                    continue;
+                }
+                if let Some((id, _)) = hashed.filter(|_| member.has_moving_rows)
+                    && let Some(old) = keys
+                        .partition(id)?
+                        .filter(|old| *old != self.applier.publisher.partition_of(&record))
+                {
+                    vacated.push((old, record.clone()));
+                }
+                self.applier.publisher.queued().push(record);
+            }
+            let topic = member.owner.topic.as_str().into();
+            for (partition, record) in vacated {
+                let value = record.value.unwrap_or_default();
+                let change = stored::read(self.applier.sink.records.format, record.key.as_deref(), Some(&value)).pop();
+                let Some(RecordContent::Row { row, .. }) = change.map(|change| change.content) else {
+                    continue;
                 };
-                self.applier
-                    .publisher
-                    .queued()
-                    .extend(member.publishes(found).then_some(record));
+                let delete = deletion(&self.applier.sink.records, &value, row.get(), &source);
+                send_deletion(self.applier.owner.producer(), &topic, partition, record.key.clone(), delete).await?;
             }
             let published = self.applier.publisher.queued().len() as u64;
             copy.resync.written += published;
@@ -202,6 +221,8 @@ impl Reconciler<'_, '_> {
                 plan,
                 surplus: writers.surplus_keys(ledger, &owner, table),
                 skipped: table.map.as_ref().map(|map| map.skip.clone()).unwrap_or_default(),
+                has_moving_rows: Encoder::form_of(&self.applier.sink.records, table)
+                    .is_ok_and(|form| !form.partition_columns.is_empty()),
                 state: RoundMemberState::Open,
                 owner,
             })
@@ -215,6 +236,7 @@ impl Reconciler<'_, '_> {
             },
             surplus: ledger.surplus_keys(&table.owner, table.rule, writers.has_other_writer(&table.owner.table, 0)),
             skipped: Vec::new(),
+            has_moving_rows: false,
             state: RoundMemberState::Open,
         });
         present.chain(absent).collect()
@@ -275,19 +297,7 @@ impl Reconciler<'_, '_> {
                 &row,
                 &source,
             );
-            let producer = self.applier.owner.producer();
-            producer
-                .send(
-                    &topic,
-                    partition,
-                    record.key.clone(),
-                    Some(delete.value),
-                    delete.headers.clone(),
-                )
-                .await?;
-            if delete.has_tombstone {
-                producer.send(&topic, partition, record.key, None, delete.headers).await?;
-            }
+            send_deletion(self.applier.owner.producer(), &topic, partition, record.key, delete).await?;
             *deleted.entry(owner).or_default() += 1;
         }
         self.applier.group.rows += deleted.values().sum::<u64>();
@@ -383,6 +393,22 @@ enum Outcome {
     Stale,
 }
 
+async fn send_deletion(
+    producer: &mut RecordWriter,
+    topic: &Arc<str>,
+    partition: u32,
+    key: Option<Bytes>,
+    delete: Deletion,
+) -> Result<(), KafkaError> {
+    producer
+        .send(topic, partition, key.clone(), Some(delete.value), delete.headers.clone())
+        .await?;
+    if delete.has_tombstone {
+        producer.send(topic, partition, key, None, delete.headers).await?;
+    }
+    Ok(())
+}
+
 /// Returns the topics that must wait for a later round, because one fold could not hold the keys of all.
 fn postponed_topics(extents: &BTreeMap<String, TopicExtent>) -> BTreeSet<String> {
     let mut taken = 0;
@@ -438,6 +464,7 @@ fn settle(
         let needs_consent =
             member.surplus == SurplusKeys::Unconfirmed && member.plan.effect > RowEffect::Values && row.resync.left > 0;
         if outcome == Outcome::Stale || needs_consent {
+            row.resync.left = 0;
             mark_stale(row);
         } else {
             row.is_done = true;

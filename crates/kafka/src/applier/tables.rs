@@ -72,7 +72,8 @@ impl KafkaApplier<'_> {
             .collect::<Option<_>>()
             .ok_or_else(|| KafkaError::out_of_order("a start"))?;
         first.scope = Some(Box::new(self.job.spec.scope()));
-        self.open_publisher(&first.tables, &WrittenTopics::new()).await?;
+        self.open_publisher(&first.tables, &WrittenTopics::new(), &self.job.spec.accept)
+            .await?;
         let changes = self.before().after_start(first);
         let mut ledger = self.ledger_with_topics(|_| false).await?;
         ledger.encoding = Some(self.sink.records.clone());
@@ -118,7 +119,8 @@ impl KafkaApplier<'_> {
                 }
             }
         }
-        self.open_publisher(&changes.progress.tables, &written).await?;
+        self.open_publisher(&changes.progress.tables, &written, &self.job.spec.accept)
+            .await?;
         let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
         self.confirm_topics(&mut ledger, &changes.progress, is_requested);
         if self
@@ -181,7 +183,19 @@ impl KafkaApplier<'_> {
         if self.deferred_error.is_none() {
             written.retain(|topic, _| self.publisher.identities().contains_key(topic));
         }
-        self.open_publisher(&tables, &written).await?;
+        // A table that is gone shares no key with its successor. It is included only for the records about the statement.
+        let mut accepted = self.job.spec.accept.clone();
+        if tables.len() > remaining.len() {
+            let present = changes
+                .progress
+                .tables
+                .iter()
+                .map(|table| table.on_target().into_owned())
+                .collect_vec();
+            let exact = Encoder::new(&self.sink.records, &present).and_then(|encoder| encoder.exact(&accepted));
+            accepted.extend(exact.is_ok().then_some(Risk::SharedKeys));
+        }
+        self.open_publisher(&tables, &written, &accepted).await?;
         let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
         if is_skipped && matches!(ddl.kind, DdlKind::Truncate | DdlKind::DropTable | DdlKind::DropDatabase) {
             keep_removed_rows(&mut changes, &mut ledger);
@@ -383,8 +397,13 @@ impl KafkaApplier<'_> {
         self.job.spec.source.start.has_copy()
     }
 
-    async fn open_publisher(&mut self, tables: &[TableSchema], written: &WrittenTopics) -> Result<(), KafkaError> {
-        self.publisher = Publisher::open(self.client, self.sink, tables, written, &self.job.spec.accept).await?;
+    async fn open_publisher(
+        &mut self,
+        tables: &[TableSchema],
+        written: &WrittenTopics,
+        accepted: &[Risk],
+    ) -> Result<(), KafkaError> {
+        self.publisher = Publisher::open(self.client, self.sink, tables, written, accepted).await?;
         self.deferred_error = None;
         Ok(())
     }
@@ -450,16 +469,16 @@ impl KafkaApplier<'_> {
     async fn plan(&self, changes: EventOutcome, mut ledger: Ledger) -> Result<Planned, KafkaError> {
         let EventOutcome {
             mut progress,
-            changed,
+            mut changed,
             removed,
         } = changes;
-        let is_foreign =
-            |name| table_of(&progress, name).is_some_and(|table| ledger.topic(&self.topic_of(table)).has_foreign_records);
-        let changed = changed
-            .iter()
-            .filter(|change| change.cause != ChangeCause::Created || is_foreign(&change.table))
-            .cloned()
-            .collect_vec();
+        // A topic that the job is writing has no rows of a table that is only now created, unless they were there before.
+        let written = self.owner.partitions();
+        let may_have_rows = |topic: String| !written.contains_key(&topic) || ledger.topic(&topic).has_foreign_records;
+        changed.retain(|change| {
+            let topic = || table_of(&progress, &change.table).map(|table| self.topic_of(table));
+            change.cause != ChangeCause::Created || topic().is_some_and(may_have_rows)
+        });
         let ids: BTreeMap<TableName, usize> = progress.tables.iter().map(|table| table.name.clone()).zip(0..).collect();
         let owner_of = |name: &TableName| RowOwner::new(&self.sink.records, &progress.tables[ids[name]]);
         let owners: Vec<RowOwner> = changed.iter().map(|change| owner_of(&change.table)).collect();

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::client::call::{CALL_TIMEOUT, CLOSE_TIMEOUT, RETRY_DELAY, call, with_topic};
 use crate::client::cluster::{KafkaClient, partitions_of};
 use crate::client::error::ClientError;
+use crate::format::record::{OMITTED_HEADER, TRUNCATED_HEADER};
 
 /// The compressed bytes of one fetch, which records with schemas may exceed fiftyfold. A larger batch is returned alone.
 const FETCH_BYTES: i32 = 256 << 10;
@@ -25,6 +26,8 @@ pub(crate) struct FetchedRecord {
     pub time_ms: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
+    /// Whether `oversized` has removed values from it.
+    pub is_shortened: bool,
 }
 
 impl KafkaClient {
@@ -121,6 +124,10 @@ impl PartitionReader {
             if let Some(position) = position.filter(|position| *position > self.offsets.start) {
                 let wanted = polled.into_iter().filter(|record| record.offset < self.offsets.end);
                 let records = wanted.map(|record| FetchedRecord {
+                    is_shortened: record
+                        .headers
+                        .iter()
+                        .any(|(name, _)| name == OMITTED_HEADER || name == TRUNCATED_HEADER),
                     time_ms: record.timestamp,
                     key: record.key,
                     value: record.value,

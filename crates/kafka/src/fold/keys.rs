@@ -29,6 +29,9 @@ pub(crate) enum FoldState {
 /// How far an owner may exceed its limit during the load, because later records may delete keys.
 const PEAK_FACTOR: u64 = 4;
 
+/// The digest of a record that lacks values.
+const SHORTENED: u64 = 0;
+
 const STATES: [FoldState; 5] = [
     FoldState::Unmatched,
     FoldState::Matched,
@@ -43,6 +46,8 @@ pub(crate) enum RowMatch {
     Equal,
     Missing,
     Different,
+    /// The topic has the key, but not all of its values.
+    Shortened,
 }
 
 /// The last record of a key.
@@ -168,6 +173,12 @@ impl FoldedKeys {
         Ok(self.table.get(id)?.map(|bytes| Entry::from_bytes(bytes).state))
     }
 
+    /// Returns the partition that has a key's row.
+    pub(crate) fn partition(&self, id: KeyId) -> Result<Option<u32>, KafkaError> {
+        let entry = self.table.get(id)?.map(Entry::from_bytes);
+        Ok(entry.filter(|entry| entry.is_live()).map(|entry| entry.partition))
+    }
+
     pub(crate) fn set_state(&mut self, id: KeyId, state: FoldState) -> Result<(), KafkaError> {
         self.update(id, |old| old.map(|old| Entry { state, ..old }))
     }
@@ -177,10 +188,10 @@ impl FoldedKeys {
         let mut result = RowMatch::Missing;
         self.update(id, |mut entry| {
             if let Some(entry) = entry.as_mut().filter(|entry| entry.is_live()) {
-                result = if entry.digest == digest {
-                    RowMatch::Equal
-                } else {
-                    RowMatch::Different
+                result = match entry.digest {
+                    SHORTENED => RowMatch::Shortened,
+                    own if own == digest => RowMatch::Equal,
+                    _ => RowMatch::Different,
                 };
                 if entry.state == FoldState::Unmatched {
                     entry.state = FoldState::Matched;
@@ -210,7 +221,7 @@ impl FoldedKeys {
     ) -> Result<(), KafkaError> {
         for record in records {
             for change in stored::read(self.hasher.format, record.key.as_deref(), record.value.as_deref()) {
-                let row = self.owned_row(topic, &change);
+                let row = self.owned_row(topic, record, &change);
                 let (owner, digest) = row.unwrap_or_default();
                 let new = Entry {
                     digest,
@@ -256,7 +267,7 @@ impl FoldedKeys {
                     continue;
                 };
                 let owner = entry.owner as usize;
-                if owners.contains(&owner) && self.owned_row(topic, &change) == Some((owner, entry.digest)) {
+                if owners.contains(&owner) && self.owned_row(topic, record, &change) == Some((owner, entry.digest)) {
                     found.push(FoundRow {
                         id,
                         owner,
@@ -271,7 +282,7 @@ impl FoldedKeys {
     }
 
     /// Returns the owner and the digest of a record's row; `None` if it has no row of one of the fold's owners.
-    fn owned_row(&self, topic: &str, change: &KeyRecord<'_>) -> Option<(usize, u64)> {
+    fn owned_row(&self, topic: &str, record: &FetchedRecord, change: &KeyRecord<'_>) -> Option<(usize, u64)> {
         let RecordContent::Row { table, row } = &change.content else {
             return None;
         };
@@ -279,7 +290,12 @@ impl FoldedKeys {
         let fields = stored::fields(row.get());
         let is_owner = |owner: &Owner| !owner.is_abandoned && has_origin(&fields, &owner.rows);
         let number = *candidates.iter().find(|number| is_owner(&self.owners[**number]))?;
-        Some((number, self.hasher.row(&self.owners[number].rows, &fields)))
+        let digest = if record.is_shortened {
+            SHORTENED
+        } else {
+            self.hasher.row(&self.owners[number].rows, &fields)
+        };
+        Some((number, digest))
     }
 
     fn owners_in(&self, topic: &str) -> impl Iterator<Item = usize> {

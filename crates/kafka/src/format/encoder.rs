@@ -109,6 +109,7 @@ impl Encoder {
         };
         TableForm {
             key: table.has_unique_key().then(key),
+            key_columns: table.key_names().map(str::to_owned).collect(),
             key_fields: table.key().iter().map(field).collect(),
             partition_columns: table
                 .routing_columns()

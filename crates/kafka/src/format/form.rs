@@ -7,7 +7,8 @@ use peer_schema::table::ColumnKind;
 pub(crate) struct TableForm {
     /// Equal for two forms if they give each row the same record key. `None` if that key does not identify a row.
     pub key: Option<String>,
-    /// The fields of the record key.
+    /// The columns of the record key, and their fields.
+    pub key_columns: Vec<String>,
     pub key_fields: Vec<String>,
     /// The columns that `partition_columns` names.
     pub partition_columns: Vec<String>,

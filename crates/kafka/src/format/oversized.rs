@@ -7,7 +7,7 @@ use peer_schema::row::ValueError;
 
 use crate::format::envelope::{DataEvent, DataOperation};
 use crate::format::json_writer::JsonWriter;
-use crate::format::record::{Record, RecordSource};
+use crate::format::record::{OMITTED_HEADER, Record, RecordSource, TRUNCATED_HEADER};
 use crate::format::table::RawValues;
 
 /// Values up to this size in bytes are never shortened. This covers every number, date, time and point.
@@ -56,9 +56,9 @@ impl Truncation {
         let mut names = JsonWriter::default();
         names.array(shortened.map(|at| event.table.columns()[at].name()));
         let header = if self.keeps_beginnings {
-            "__peer.truncated"
+            TRUNCATED_HEADER
         } else {
-            "__peer.omitted"
+            OMITTED_HEADER
         };
         record.headers.push((header, names.into_bytes()));
         Ok(record)

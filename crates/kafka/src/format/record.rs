@@ -8,6 +8,10 @@ use peer_schema::table::TableSchema;
 /// The headers of a record, as names and values.
 pub type RecordHeaders = Vec<(&'static str, Bytes)>;
 
+/// The headers of a record that lacks values, because it was too large.
+pub(crate) const OMITTED_HEADER: &str = "__peer.omitted";
+pub(crate) const TRUNCATED_HEADER: &str = "__peer.truncated";
+
 /// A table, a warning about its records, and the suggested fix.
 pub(crate) type FormatWarning = (TableName, String, String);
 

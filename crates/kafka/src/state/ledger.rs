@@ -154,7 +154,7 @@ pub(crate) enum DeleteObstacle {
     Expired,
     #[error("the job's user lacks the Read permission, so the job does not know which keys consumers have")]
     Unreadable,
-    #[error("the table's records have no key that identifies a row")]
+    #[error("the topic has records without a key that identifies a row")]
     NoKey,
     #[error("other writers' records have the same table name, so the job does not know which keys are its own")]
     Shared,

@@ -28,10 +28,14 @@ const PROGRESS: &str = "progress";
 const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
 const REMOVED: &str = "removed";
-/// This record survives a purge.
 const ENCODING: &str = "encoding";
 const PAUSED: &str = "paused";
 const TOPIC_PREFIX: &str = "topic/";
+
+/// A purged job leaves its records behind, and so what it knows about them.
+fn survives_purge(key: &str) -> bool {
+    key == FENCE || key == ENCODING || key.starts_with(TOPIC_PREFIX)
+}
 
 /// A record to write: its key, and its value or `None` for a tombstone.
 pub(crate) type MetaRecord = (String, Option<Bytes>);
@@ -121,7 +125,7 @@ impl MetaContent {
     /// # Errors
     /// A record is missing or cannot be read.
     pub fn progress(&self) -> Result<(Progress, SplitTransactions), CorruptMeta> {
-        if self.0.keys().all(|key| key == FENCE || key == ENCODING) {
+        if self.0.keys().all(|key| survives_purge(key)) {
             return Ok(Default::default());
         }
         let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
@@ -168,11 +172,11 @@ impl MetaContent {
         })
     }
 
-    /// Returns tombstones for every key except the fence and the encoding.
+    /// Returns tombstones for every key that does not survive a purge.
     pub(crate) fn tombstones(&self) -> Vec<MetaRecord> {
         self.0
             .keys()
-            .filter(|key| *key != FENCE && *key != ENCODING)
+            .filter(|key| !survives_purge(key))
             .map(|key| (key.clone(), None))
             .collect()
     }

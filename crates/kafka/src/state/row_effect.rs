@@ -4,15 +4,18 @@ use std::mem::discriminant;
 
 use peer_replication::contract::changed_filter;
 use peer_replication::ddl::mask_guard::changed_mask;
-use peer_replication::stream::RowEffect;
-use peer_schema::definition::{ChangeIntent, ColumnDefault, ColumnDefinition, DataType, TableChange};
+use peer_replication::stream::{Ddl, RowEffect};
+use peer_schema::definition::{ColumnDefault, ColumnDefinition, DataType, TableChange, sql_mode};
 use peer_schema::table::compatibility::can_store;
-use peer_schema::table::{Column, TableSchema};
+use peer_schema::table::{Column, ColumnKind, TableSchema};
 
 use crate::format::form::{ColumnForm, TableForm};
+use crate::state::schedule::ChangeCause;
 
 /// Returns what an `ALTER TABLE` may have done to the source's published values; `None` if it is known to have changed none.
-pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, intent: &ChangeIntent) -> Option<RowEffect> {
+/// `key` has the names of the record key's columns on the target.
+pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, ddl: &Ddl, key: &[String]) -> Option<(ChangeCause, RowEffect)> {
+    let intent = &ddl.intent;
     let change = TableChange {
         before: &old.definition,
         after: &new.definition,
@@ -26,32 +29,38 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, intent: &Chang
         && changed_filter(old, new, intent).is_none()
         && changed_mask(old, new, intent).is_none();
     if !keeps_rows {
-        return Some(RowEffect::Rows);
+        return Some((ChangeCause::Statement, RowEffect::Rows));
     }
-    let is_published = |column: &ColumnDefinition| new.is_replicated(&column.name);
-    // A generated column may read the columns that the job omits.
-    let needs_all = change
-        .after
-        .columns
-        .iter()
-        .any(|column| column.generated.is_some() && is_published(column));
-    let effect = |column: &ColumnDefinition| {
-        let is_zoned = change.after.zoned_columns().any(|zoned| zoned.name == column.name);
-        let is_kept = match change.origin(&column.name) {
-            Some(old) => keeps_values(old, column) && !is_zoned,
+    let is_redefined = |column: &ColumnDefinition| change.origin(&column.name).is_some_and(|old| old != column);
+    let may_rebuild = intent.rebuilds || change.after.columns.iter().any(is_redefined);
+    let is_strict = ddl
+        .session
+        .has_mode(sql_mode::STRICT_TRANS_TABLES | sql_mode::STRICT_ALL_TABLES);
+    let is_kept = |column: &ColumnDefinition| {
+        let Some(old) = change.origin(&column.name) else {
             // The records still have the values of a column that the statement has dropped and added again.
-            None => is_null_everywhere(column) && change.before.column(&column.name).is_none(),
+            return is_null_everywhere(column) && change.before.column(&column.name).is_none();
         };
-        let mut unique = change.after.indexes.iter().filter(|index| index.is_unique());
-        let may_be_in_key = unique.any(|index| index.columns().any(|name| name == column.name));
-        match (is_kept, may_be_in_key) {
-            (true, _) => None,
-            (false, true) => Some(RowEffect::Rows),
-            (false, false) => Some(RowEffect::Values),
-        }
+        // A rebuild computes expressions again, and outside strict mode it replaces invalid dates with zeros.
+        let has_dates = matches!(Column::from(column).kind, ColumnKind::Date | ColumnKind::DateTime { .. });
+        let is_rewritten = may_rebuild && (column.generated.is_some() || has_dates && !is_strict);
+        let is_zoned = change.after.zoned_columns().any(|zoned| zoned.name == column.name);
+        keeps_values(old, column) && !is_rewritten && !is_zoned
     };
-    let columns = change.after.columns.iter().filter(|column| needs_all || is_published(column));
-    columns.filter_map(effect).max()
+    let changed = change.after.columns.iter().filter(|column| !is_kept(column));
+    let names: Vec<&str> = changed.filter_map(|column| published_name(new, &column.name)).collect();
+    if names.iter().any(|name| key.iter().any(|own| own == name)) {
+        return Some((ChangeCause::ConvertedKey, RowEffect::Rows));
+    }
+    (!names.is_empty()).then_some((ChangeCause::Statement, RowEffect::Values))
+}
+
+/// Returns the name that a source column has on the target; `None` if the job omits it.
+fn published_name<'a>(table: &'a TableSchema, column: &'a str) -> Option<&'a str> {
+    match table.map.as_ref().map_or(&[][..], |map| &map.columns) {
+        [] => Some(column),
+        mapped => Some(&mapped.iter().find(|own| table.columns[own.at].name == column)?.name),
+    }
 }
 
 /// Returns how the records of unchanged rows differ between two forms; `None` if they do not.

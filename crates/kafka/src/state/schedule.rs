@@ -18,6 +18,8 @@ pub(crate) enum ChangeCause {
     /// An update of the table's rule, or of the encoding.
     Updated,
     Statement,
+    /// A statement that may have given some rows other key values.
+    ConvertedKey,
     Truncated,
     /// The table's rows now belong in another topic, or under another name.
     Moved,
@@ -102,7 +104,8 @@ impl UnloggedChange {
         ) || is_copying
             || open.is_some_and(|open| open.is_requested && !open.is_stale);
         // The old keys would be deleted, and their rows would count as missing under the new ones.
-        let would_lose_rows = is_partial && (effect == RowEffect::Keys || self.cause == ChangeCause::Moved);
+        let would_lose_rows =
+            is_partial && (effect == RowEffect::Keys || matches!(self.cause, ChangeCause::Moved | ChangeCause::ConvertedKey));
         let stays_stale = open.is_some_and(|open| open.is_stale) && (is_partial || !is_requested);
         Treatment::Reconcile(TopicRepair {
             effect,

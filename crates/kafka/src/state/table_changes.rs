@@ -144,14 +144,6 @@ impl Before<'_> {
                 let earlier = copy_of(self.progress, &table.name);
                 return Some(self.change(table, Some(table), earlier, ChangeCause::Updated, RowEffect::Keys));
             };
-            let may_be_key = |name: &str| {
-                table
-                    .on_target()
-                    .definition
-                    .indexes
-                    .iter()
-                    .any(|index| index.is_unique() && index.columns().any(|own| own == name))
-            };
             let mut different = old
                 .columns
                 .iter()
@@ -163,7 +155,7 @@ impl Before<'_> {
                 RowEffect::Keys
             } else if different.peek().is_none() {
                 return None;
-            } else if different.any(|(old, _)| may_be_key(&old.name)) {
+            } else if different.any(|(old, _)| new.key_columns.contains(&old.name)) {
                 RowEffect::Rows
             } else {
                 RowEffect::Values
@@ -211,11 +203,13 @@ impl Before<'_> {
             }
             (DdlStep::Execute { table: name, .. }, Some(new)) => {
                 let is_half_copied = outcome.copy(name).is_some_and(|row| !row.is_done && row.cursor.is_some());
-                let effect = outcome.table(name).and_then(|old| {
+                let key = self.form(&new).map(|form| form.key_columns).unwrap_or_default();
+                let change = outcome.table(name).and_then(|old| {
                     let loses_cursor = is_half_copied && key_differs(old, &new);
-                    row_effect::of_alteration(old, &new, &ddl.intent).max(loses_cursor.then_some(RowEffect::Values))
+                    let restart = loses_cursor.then_some((ChangeCause::Statement, RowEffect::Values));
+                    row_effect::of_alteration(old, &new, ddl, &key).or(restart)
                 });
-                touched.push(in_place(name, effect.map(|effect| (ChangeCause::Statement, effect))));
+                touched.push(in_place(name, change));
                 outcome.invalidate_ghosts(name);
                 outcome.put(new);
             }

@@ -16,7 +16,7 @@ pub mod sql_mode {
     pub(crate) const ORACLE: u64 = 1 << 9;
     pub(crate) const MAXDB: u64 = 1 << 12;
     pub const NO_AUTO_VALUE_ON_ZERO: u64 = 1 << 19;
-    pub(crate) const STRICT_TRANS_TABLES: u64 = 1 << 21;
+    pub const STRICT_TRANS_TABLES: u64 = 1 << 21;
     pub const STRICT_ALL_TABLES: u64 = 1 << 22;
     pub const ALLOW_INVALID_DATES: u64 = 1 << 25;
     pub(crate) const HIGH_NOT_PRECEDENCE: u64 = 1 << 29;
@@ -74,7 +74,7 @@ impl DdlSession {
     }
 
     /// Whether any of these `sql_mode` bits is set.
-    pub(crate) fn has_mode(&self, bits: u64) -> bool {
+    pub fn has_mode(&self, bits: u64) -> bool {
         self.sql_mode & bits != 0
     }
 
