@@ -127,3 +127,18 @@ fn job_that_has_lost_its_meta_topic_asks_for_its_encoding() {
         .recover(&cluster);
     cluster.records("t", 1);
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn old_keys_are_deleted_first_if_a_purged_job_returns_with_another_encoding() {
+    let cluster = with_row("resubmitted");
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+    cluster.start_kafka_job("debezium.schemas = true");
+    let keys: Vec<_> = cluster
+        .records("t", 4)
+        .iter()
+        .map(|record| record.key.get("schema").is_some())
+        .collect();
+    assert_eq!(keys, [false, false, false, true]);
+}

@@ -66,6 +66,11 @@ impl RoundMember {
         }
     }
 
+    /// Whether a row that is published in another partition is deleted in its old one.
+    pub(crate) fn vacates_partitions(&self) -> bool {
+        self.has_moving_rows && matches!(self.surplus, SurplusKeys::Deleted | SurplusKeys::Unconfirmed)
+    }
+
     /// Whether the member's unmatched keys are deleted in this phase.
     pub(crate) fn is_swept_in(&self, phase: Phase) -> bool {
         let is_retired = self.table.is_none() || self.plan.effect == RowEffect::Keys;

@@ -95,10 +95,11 @@ impl JobTopics {
             return Err(ClientError::Denied(problem.into()).into());
         }
         let extents = self.client.extents(topic).await?;
-        let has_expired_records = extents.values().flatten().any(|offsets| offsets.start > 0);
         let keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?;
         let fold = TopicFold::new(Some(self.client.clone()), keys, extents);
         fold.load().await?;
+        let extents = self.client.extents(topic).await?;
+        let has_expired_records = extents.values().flatten().any(|offsets| offsets.start > 0);
         Ok(Some(TopicRows {
             fold,
             owner,

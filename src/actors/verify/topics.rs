@@ -160,9 +160,12 @@ impl TopicComparison {
             requested_count: 0,
         };
         comparison.compare_source().await?;
-        let omission = rows.omission().map(str::to_owned);
-        args.report.send_modify(|report| report.tables[index].left_out = omission);
-        comparison.report_topic().await
+        comparison.report_topic().await?;
+        args.report.send_modify(|report| {
+            let result = &mut report.tables[index];
+            result.left_out = rows.omission().filter(|_| result.differences == 0).map(str::to_owned);
+        });
+        Ok(())
     }
 
     /// Whether an event has changed the table without records since `topics` was read.

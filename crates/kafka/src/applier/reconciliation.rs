@@ -94,7 +94,7 @@ impl Reconciler<'_, '_> {
                 if !member.publishes(found) {
                     continue;
                 }
-                if let Some((id, _)) = hashed.filter(|_| member.has_moving_rows)
+                if let Some((id, _)) = hashed.filter(|_| member.vacates_partitions())
                     && let Some(old) = keys
                         .partition(id)?
                         .filter(|old| *old != self.applier.publisher.partition_of(&record))

@@ -74,7 +74,7 @@ impl KafkaApplier<'_> {
         first.scope = Some(Box::new(self.job.spec.scope()));
         self.open_publisher(&first.tables, &WrittenTopics::new(), &self.job.spec.accept)
             .await?;
-        let changes = self.before().after_start(first);
+        let changes = self.before().after_start(first, self.owner.ledger().encoding.as_ref());
         let mut ledger = self.ledger_with_topics(|_| false).await?;
         ledger.encoding = Some(self.sink.records.clone());
         // Only `peer resync` restarts a job that has lost its meta topic, and that command declares the records to be the job's.

@@ -29,7 +29,7 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, ddl: &Ddl, key
         && changed_filter(old, new, intent).is_none()
         && changed_mask(old, new, intent).is_none();
     if !keeps_rows {
-        return Some((ChangeCause::Statement, RowEffect::Rows));
+        return Some(of_rewrite(old, new, key));
     }
     let is_redefined = |column: &ColumnDefinition| change.origin(&column.name).is_some_and(|old| old != column);
     let may_rebuild = intent.rebuilds || change.after.columns.iter().any(is_redefined);
@@ -53,6 +53,26 @@ pub(super) fn of_alteration(old: &TableSchema, new: &TableSchema, ddl: &Ddl, key
         return Some((ChangeCause::ConvertedKey, RowEffect::Rows));
     }
     (!names.is_empty()).then_some((ChangeCause::Statement, RowEffect::Values))
+}
+
+/// Like `of_alteration`, for a statement that may have changed any row.
+pub(super) fn of_rewrite(old: &TableSchema, new: &TableSchema, key: &[String]) -> (ChangeCause, RowEffect) {
+    let is_converted_key = |column: &ColumnDefinition| {
+        published_name(new, &column.name).is_some_and(|name| key.iter().any(|own| own == name))
+            && old
+                .definition
+                .column(&column.name)
+                .is_some_and(|old| !keeps_values(old, column))
+    };
+    let converts_key = new.definition.columns.iter().any(is_converted_key);
+    (
+        if converts_key {
+            ChangeCause::ConvertedKey
+        } else {
+            ChangeCause::Statement
+        },
+        RowEffect::Rows,
+    )
 }
 
 /// Returns the name that a source column has on the target; `None` if the job omits it.

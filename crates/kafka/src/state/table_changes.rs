@@ -123,13 +123,18 @@ impl Before<'_> {
         }
     }
 
-    /// Returns the changes for a new job with this progress.
-    pub(crate) fn after_start(self, progress: Progress) -> EventOutcome {
+    /// Returns the changes for a new job with this progress. `recorded` are the options of a purged predecessor.
+    pub(crate) fn after_start(self, progress: Progress, recorded: Option<&RecordSpec>) -> EventOutcome {
+        let effect = |table: &TableSchema| {
+            let key = |records| Encoder::form_of(records, table).ok().and_then(|form| form.key);
+            let is_rekeyed = recorded.is_some_and(|recorded| recorded != self.records && key(recorded) != key(self.records));
+            if is_rekeyed { RowEffect::Keys } else { RowEffect::Rows }
+        };
         let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
         let joined = progress.tables.iter().filter(|table| copied.contains(&table.name));
         EventOutcome {
             changed: joined
-                .map(|table| self.change(table, None, None, ChangeCause::Joined, RowEffect::Rows))
+                .map(|table| self.change(table, None, None, ChangeCause::Joined, effect(table)))
                 .collect(),
             removed: Vec::new(),
             progress,
@@ -215,7 +220,9 @@ impl Before<'_> {
             }
             // The tool may have dropped or rewritten rows, whatever the change was.
             (DdlStep::Swap { table: name, ghost }, Some(new)) => {
-                touched.push(in_place(name, OTHER_ROWS));
+                let key = self.form(&new).map(|form| form.key_columns).unwrap_or_default();
+                let change = outcome.table(name).map(|old| row_effect::of_rewrite(old, &new, &key));
+                touched.push(in_place(name, change.or(OTHER_ROWS)));
                 outcome.invalidate_ghosts(name);
                 outcome.put(new);
                 outcome.forget_ghost(ghost);
