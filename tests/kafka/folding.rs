@@ -203,6 +203,8 @@ impl Scenario {
                 "--no-analyze-before-swap",
             ])
             .args(["--chunk-size=40", "--chunk-size-limit=0", "--sleep=0.02", "--quiet"])
+            // Every job's binary log reader counts as a running thread.
+            .args(["--max-load=Threads_running=1000", "--critical-load=Threads_running=1000"])
             // The tool reads EXPLAIN, whose default format has changed in MySQL 9. It would stop at a zero date or a shortened value.
             .args([
                 "--set-vars=explain_format=TRADITIONAL,sql_mode=''",
