@@ -354,7 +354,7 @@ export default {
   'act.resync': 'Resynchronize',
   'ask.resync': 'Resynchronize {name}?',
   'ask.resync.effect':
-    'Target rows that differ from the source are overwritten or deleted. Only the differences are sent. For Kafka, all rows are published again.',
+    'Target rows that differ from the source are overwritten or deleted. Only the differences are written. For Kafka, these include a delete for each key that the source lacks.',
   'act.switch': 'Switch over',
   'ask.switch': 'Make the target of {name} the primary?',
   'ask.switch.effect':

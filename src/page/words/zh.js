@@ -344,7 +344,7 @@ export default {
   'ask.stop-verify.effect': '已有的结果会保留，同步不受影响。',
   'act.resync': '重新同步',
   'ask.resync': '重新同步 {name}？',
-  'ask.resync.effect': '目标端与源端不一致的行将被覆盖或删除，只传输有差异的行。对于 Kafka，将重新发布所有行。',
+  'ask.resync.effect': '目标端与源端不一致的行将被覆盖或删除，只写入有差异的行。对于 Kafka，源端已不存在的每个键都会发布一条删除记录。',
   'act.switch': '切换',
   'ask.switch': '将 {name} 的目标端切换为主库？',
   'ask.switch.effect': '先校验两端，然后将整个源端服务器设为只读，开放目标端写入，并启动回切任务。您需要将应用指向目标端。',
