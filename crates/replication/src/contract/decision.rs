@@ -201,7 +201,9 @@ mod tests {
     #[test]
     fn reaction_to_a_row_does_not_depend_on_other_writers() {
         let events = [TableEvent::UpdateKey, TableEvent::SurplusRow];
-        for (&kind, &occupancy, event) in iproduct!(TableKind::VARIANTS, Occupancy::VARIANTS, events) {
+        // A Kafka sink does not ask this table. It pauses if a surplus key may be another writer's.
+        let kinds = TableKind::VARIANTS.iter().filter(|kind| **kind != TableKind::Topic);
+        for (&kind, &occupancy, event) in iproduct!(kinds, Occupancy::VARIANTS, events) {
             assert_eq!(
                 Tenancy { kind, occupancy }.decide(event),
                 Tenancy::exclusive(kind).decide(event)
