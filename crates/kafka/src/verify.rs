@@ -250,6 +250,9 @@ impl TopicRows {
 
     /// Returns what the comparison, once finished, has had to leave out.
     pub fn omission(&self) -> Option<&'static str> {
+        if self.has_expired_records {
+            return Some("records have expired, so consumers may have keys that the topic no longer shows");
+        }
         if self.is_shared && self.fold.keys().count(0, FoldState::Unmatched) > 0 {
             return Some("the topic has further keys, and the job cannot tell its own from other writers'");
         }
