@@ -3,6 +3,7 @@
 pub(crate) mod error;
 pub mod files;
 mod relay_log;
+mod slot_file;
 pub(crate) mod spill;
 mod spill_map;
 mod spill_table;

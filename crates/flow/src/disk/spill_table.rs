@@ -1,21 +1,17 @@
-//! A temporary hash table in a file, whose memory use does not depend on its size. It does not survive a restart.
+//! A temporary hash table in a file, whose memory use is bounded. It does not survive a restart.
 //!
-//! Unlike `SpillMap`, it suits many millions of keys in random order: an operation is one read and at most a few writes, where a
-//! copy-on-write tree would rewrite a page for each key. It uses linear probing. All methods may block on disk I/O.
+//! Unlike `SpillMap`, it suits many millions of keys in random order: an operation is usually one read and one write at most, where a
+//! copy-on-write tree would rewrite several pages for each key. It uses linear probing. All methods may block on disk I/O.
 
-use std::fs::File;
 use std::io;
 use std::num::NonZeroU128;
-use std::os::unix::fs::FileExt;
 
 use crate::disk::error::StoreError;
+use crate::disk::slot_file::{SLOT_BYTES, SlotFile};
 use crate::disk::spill::SpillFolder;
 
 const KEY_BYTES: usize = 16;
-pub const VALUE_BYTES: usize = 24;
-const SLOT_BYTES: usize = KEY_BYTES + VALUE_BYTES;
-/// The number of slots that are read at once. A probe rarely needs more while a quarter of the slots are free.
-const WINDOW_SLOTS: usize = 16;
+pub const VALUE_BYTES: usize = SLOT_BYTES - KEY_BYTES;
 const FIRST_SLOTS: u64 = 1024;
 
 type Value = [u8; VALUE_BYTES];
@@ -25,7 +21,7 @@ type Slot = Option<(NonZeroU128, Value)>;
 #[derive(Debug)]
 pub struct SpillTable {
     folder: SpillFolder,
-    file: File,
+    file: SlotFile,
     /// A power of two.
     slots: u64,
     len: u64,
@@ -36,7 +32,7 @@ impl SpillTable {
         Self::with_slots(folder, FIRST_SLOTS)
     }
 
-    pub fn get(&self, key: NonZeroU128) -> Result<Option<Value>, StoreError> {
+    pub fn get(&mut self, key: NonZeroU128) -> Result<Option<Value>, StoreError> {
         let (_, value) = self.find(key).map_err(|error| self.folder.explain("read", &error))?;
         Ok(value)
     }
@@ -56,8 +52,7 @@ impl SpillTable {
             let error = io::Error::other(format!("a file of {} MiB would exceed limits.spill", bytes.div_ceil(1 << 20)));
             return Err(folder.explain("write", &error));
         }
-        let file = folder.file()?;
-        file.set_len(bytes).map_err(|error| folder.explain("write", &error))?;
+        let file = SlotFile::new(folder.file()?, slots).map_err(|error| folder.explain("write", &error))?;
         Ok(Self {
             folder,
             file,
@@ -69,11 +64,9 @@ impl SpillTable {
     fn grow(&mut self) -> Result<(), StoreError> {
         let mut larger = Self::with_slots(self.folder.clone(), self.slots * 2)?;
         let mut copy = || {
-            for first in (0..self.slots).step_by(WINDOW_SLOTS) {
-                for (_, slot) in self.window(first)? {
-                    if let Some((key, value)) = slot {
-                        larger.replace(key, |_| Some(value))?;
-                    }
+            for index in 0..self.slots {
+                if let Some((key, value)) = self.read(index)? {
+                    larger.replace(key, |_| Some(value))?;
                 }
             }
             Ok(())
@@ -99,33 +92,29 @@ impl SpillTable {
     }
 
     /// Empties a slot, and moves back each later entry whose probe would otherwise end at the gap.
-    fn remove(&self, mut gap: u64) -> io::Result<()> {
+    fn remove(&mut self, mut gap: u64) -> io::Result<()> {
         let mask = self.slots - 1;
-        let mut next = (gap + 1) & mask;
-        loop {
-            for (index, slot) in self.window(next)? {
-                let Some((key, _)) = slot else { return self.write(gap, None) };
-                if index.wrapping_sub(self.home(key)) & mask >= index.wrapping_sub(gap) & mask {
-                    self.write(gap, slot)?;
-                    gap = index;
-                }
-                next = (index + 1) & mask;
+        let mut index = (gap + 1) & mask;
+        while let Some((key, value)) = self.read(index)? {
+            if index.wrapping_sub(self.home(key)) & mask >= index.wrapping_sub(gap) & mask {
+                self.write(gap, Some((key, value)))?;
+                gap = index;
             }
+            index = (index + 1) & mask;
         }
+        self.write(gap, None)
     }
 
     /// Returns the slot that has the key, or else the free slot where it belongs.
-    fn find(&self, key: NonZeroU128) -> io::Result<(u64, Option<Value>)> {
-        let mut next = self.home(key);
-        loop {
-            for (index, slot) in self.window(next)? {
-                match slot {
-                    None => return Ok((index, None)),
-                    Some((found, value)) if found == key => return Ok((index, Some(value))),
-                    Some(_) => next = (index + 1) % self.slots,
-                }
+    fn find(&mut self, key: NonZeroU128) -> io::Result<(u64, Option<Value>)> {
+        let mut index = self.home(key);
+        while let Some((found, value)) = self.read(index)? {
+            if found == key {
+                return Ok((index, Some(value)));
             }
+            index = (index + 1) & (self.slots - 1);
         }
+        Ok((index, None))
     }
 
     /// The high bits choose the slot, so that growing reads and writes the files in order.
@@ -133,26 +122,21 @@ impl SpillTable {
         (key.get() >> (u128::BITS - self.slots.ilog2())) as u64
     }
 
-    /// Reads the slots from `first` on, but not beyond the end of the file.
-    fn window(&self, first: u64) -> io::Result<impl Iterator<Item = (u64, Slot)> + use<>> {
-        let count = (self.slots - first).min(WINDOW_SLOTS as u64);
-        let mut window = [[0; SLOT_BYTES]; WINDOW_SLOTS];
-        self.file
-            .read_exact_at(window[..count as usize].as_flattened_mut(), first * SLOT_BYTES as u64)?;
+    fn read(&mut self, index: u64) -> io::Result<Slot> {
         let parse = |bytes: [u8; SLOT_BYTES]| {
             let key = NonZeroU128::new(u128::from_le_bytes(*bytes.first_chunk()?))?;
             Some((key, *bytes.last_chunk()?))
         };
-        Ok((first..first + count).zip(window.into_iter().map(parse)))
+        self.file.read(index).map(parse)
     }
 
-    fn write(&self, index: u64, slot: Slot) -> io::Result<()> {
+    fn write(&mut self, index: u64, slot: Slot) -> io::Result<()> {
         let mut bytes = [0; SLOT_BYTES];
         if let Some((key, value)) = slot {
             bytes[..KEY_BYTES].copy_from_slice(&key.get().to_le_bytes());
             bytes[KEY_BYTES..].copy_from_slice(&value);
         }
-        self.file.write_all_at(&bytes, index * SLOT_BYTES as u64)
+        self.file.write(index, bytes)
     }
 }
 
