@@ -777,10 +777,7 @@ fn not_running(job: &JobName) -> Diagnostic {
         format!("comparison of job {job}"),
         "the job is not streaming: it is paused, stopped or starting, or it has failed",
         "a running job, so that both sides can be compared at the same position",
-        format!(
-            "check `peer status {job}`, and try again when the job is streaming. If a conflict has paused the job, run `peer \
-             resolve {job} --keep source`"
-        ),
+        format!("follow the fix in `peer status {job}`, and try again when the job is streaming"),
     )
 }
 

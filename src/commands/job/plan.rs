@@ -12,7 +12,7 @@ use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_cluster::health::JobSummary;
 use peer_cluster::job_table::JobRecord;
-use peer_cluster::job_table::merge::{EffectiveState, with_resyncs};
+use peer_cluster::job_table::merge::{EffectiveState, with_standing_requests};
 use peer_cluster::placement::JobRankings;
 use peer_replication::check::OnMissingTables;
 use peer_replication::check::finding::faults;
@@ -303,6 +303,10 @@ fn refusals(job: &str, differences: &[Difference]) -> Vec<Diagnostic> {
                 "a job that is not running",
                 format!("`peer stop {job}`, then submit the update, then `peer resume {job}`"),
             ),
+            _ if found.moves_records() => (
+                "the settings with which the topics were written",
+                "keep the old value, or submit a new job with new topics".to_owned(),
+            ),
             _ => (
                 "the settings that were in effect when the job's progress was recorded on the target",
                 format!(
@@ -401,7 +405,7 @@ pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Di
 
 fn update_differences(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let entry = old.newest_spec().map(|(_, entry)| entry);
-    let new = with_resyncs(new.clone(), old);
+    let new = with_standing_requests(new.clone(), old);
     entry.map_or_else(Vec::new, |entry| differences(&entry.spec, &new, standing))
 }
 

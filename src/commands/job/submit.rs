@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::job_table::JobRecord;
-use peer_cluster::job_table::merge::with_resyncs;
+use peer_cluster::job_table::merge::with_standing_requests;
 use peer_cluster::job_table::operations::OperationError;
 use peer_replication::check::{CheckLine, OnMissingTables};
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode, Severity, Side};
@@ -268,7 +268,7 @@ impl Submit {
     /// Returns whether the job table, in its current state, would accept this job.
     fn would_be_accepted(&self, old: Option<&JobRecord>, json: &Value) -> bool {
         let Some(old) = old else { return true };
-        let json = with_resyncs(json.clone(), old);
+        let json = with_standing_requests(json.clone(), old);
         let is_same = old.newest_spec().is_some_and(|(_, entry)| entry.spec == json);
         let is_version = self.expect_version.is_none_or(|version| version == old.version());
         is_same || (self.update && is_version)
@@ -351,7 +351,7 @@ fn submit_error(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -
 fn exists_error(spec: &JobSpec, old: &JobRecord) -> CommandError {
     let found = old.version();
     let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
-        differences(&entry.spec, &with_resyncs(to_document(spec), old))
+        differences(&entry.spec, &with_standing_requests(to_document(spec), old))
     });
     CommandError::exists(Diagnostic::new(
         ErrorCode::JobExists,

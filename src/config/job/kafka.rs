@@ -2,6 +2,7 @@
 
 use itertools::Itertools;
 use peer_replication::job::kafka::RecordFormat;
+use peer_replication::job::kafka::topic::is_topic_name;
 use strum::VariantArray;
 
 use crate::config::fault_list::FaultList;
@@ -12,6 +13,23 @@ pub(super) fn check(sink: &Entry, faults: &mut FaultList) {
     check_format_options(sink, faults);
     check_column_lists(sink, "partition_columns", faults);
     check_column_lists(sink, "key_columns", faults);
+    check_missing_deletes(sink, faults);
+}
+
+fn check_missing_deletes(sink: &Entry, faults: &mut FaultList) {
+    for topic in sink.items("missing_deletes") {
+        if let Some(name) = topic
+            .as_text()
+            .filter(|name| name.value != "*" && !is_topic_name(&name.value))
+        {
+            faults.value(
+                &topic.place(),
+                &format!("{:?}", name.value),
+                "the whole name of a topic, or \"*\" for all topics",
+                "missing_deletes = [\"orders.shop.events\"]",
+            );
+        }
+    }
 }
 
 fn check_login(sink: &Entry, faults: &mut FaultList) {
@@ -153,6 +171,8 @@ mod tests {
             ("topic_prefix = 'a b'", "letters, digits"),
             ("canal.enum_as = 'label'", "options for `canal-json`"),
             ("debezium.heartbeat = '1 ms'", "from 100 ms"),
+            ("missing_deletes = ['*', 'orders.shop.*']", "the whole name of a topic"),
+            ("missing_deletes = ['']", "the whole name of a topic"),
             ("key_columns = { s.t = ['a'] }", "in quotes"),
             ("key_columns = { 's.t' = [] }", "at least one column"),
             ("partition_columns = { 's.t' = ['a', 'A'] }", "without duplicates"),

@@ -32,9 +32,10 @@ pub const PAST_MAX: usize = 6;
 
 /// Name of the spec field that stores resync requests.
 pub(crate) const RESYNCS: &str = "resyncs";
+const MISSING_DELETES: &str = "missing_deletes";
 
 /// Spec fields that do not affect which data is replicated. If concurrent edits differ only in these fields, the job keeps
-/// running. No resync request is lost, because `with_resyncs` combines those of all versions.
+/// running. No resync request is lost, because `with_standing_requests` combines those of all versions.
 const LIVE_FIELDS: [&str; 5] = ["link", "apply", "restart", "reschedule", RESYNCS];
 
 /// Returns the join of two records of the same name.
@@ -142,7 +143,7 @@ pub fn effective(record: &JobRecord) -> EffectiveState {
             EffectiveState::Run(RunSpec {
                 dot: dot.clone(),
                 version: entry.version,
-                spec: with_resyncs(entry.spec.clone(), record),
+                spec: with_standing_requests(entry.spec.clone(), record),
                 is_conflict,
             })
         }
@@ -156,9 +157,9 @@ pub fn effective(record: &JobRecord) -> EffectiveState {
     }
 }
 
-/// Returns `spec` with the resync requests of all live versions added. Job files do not contain these requests, so an edit or a
-/// concurrent resync would otherwise drop them.
-pub fn with_resyncs(mut spec: Value, record: &JobRecord) -> Value {
+/// Returns `spec` with what commands have added to the live versions: the resync requests, and the topics that may miss deletes. Job
+/// files lack them, so an edit or a concurrent command would otherwise drop them.
+pub fn with_standing_requests(mut spec: Value, record: &JobRecord) -> Value {
     let live = || record.spec.values().map(|entry| &entry.spec);
     let mut orders: Option<BTreeMap<&String, u64>> = None;
     for (table, version) in live().filter_map(|spec| spec.get(RESYNCS)?.as_object()).flatten() {
@@ -167,6 +168,16 @@ pub fn with_resyncs(mut spec: Value, record: &JobRecord) -> Value {
     }
     if let Some(fields) = spec.as_object_mut() {
         fields.extend(orders.map(|orders| (RESYNCS.to_owned(), json!(orders))));
+    }
+    let listed = |spec: &Value| spec["sink"][MISSING_DELETES].as_array().cloned().unwrap_or_default();
+    let mut topics = listed(&spec);
+    for topic in live().flat_map(listed) {
+        if topic != "*" && !topics.contains(&topic) {
+            topics.push(topic);
+        }
+    }
+    if !topics.is_empty() && spec["sink"]["kind"] == "kafka" {
+        spec["sink"][MISSING_DELETES] = topics.into();
     }
     spec
 }

@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use crate::job_table::failure::{CONFLICT_REASON, Cause, Move, SCHEMA_CHANGE_REASON};
 use crate::job_table::merge::{
     RESYNCS, claim_order, current_run, effective_spec, merge_history, merge_moves, merge_past, specs_agree,
-    with_persistent_fields, with_resyncs,
+    with_persistent_fields, with_standing_requests,
 };
 use crate::job_table::record::{Claim, Dot, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::job_table::versions::{self, past_specs};
@@ -124,7 +124,7 @@ pub fn submit(
     actor: &mut Actor,
 ) -> Result<WriteResult, OperationError> {
     if let Some(old) = current.filter(|record| record.is_alive()) {
-        let spec = with_resyncs(spec, old);
+        let spec = with_standing_requests(spec, old);
         let is_same = !old.spec.is_empty() && old.spec.values().all(|entry| entry.spec == spec);
         return if is_same {
             Ok(WriteResult::Unchanged)
@@ -157,7 +157,7 @@ pub fn edit(
     if let Some(expected) = expect_version.filter(|expected| *expected != found) {
         return Err(OperationError::VersionMoved { found, expected });
     }
-    let spec = with_resyncs(spec, &record);
+    let spec = with_standing_requests(spec, &record);
     Ok(replace(record, spec, actor, "edit", ""))
 }
 
@@ -236,14 +236,14 @@ fn resolved_spec(record: &JobRecord) -> Result<(JobRecord, Value), OperationErro
     let (_, base) = base.ok_or(OperationError::Undecided {
         count: record.spec.len(),
     })?;
-    let spec = with_resyncs(base.spec.clone(), &record);
+    let spec = with_standing_requests(base.spec.clone(), &record);
     Ok((record, spec))
 }
 
 /// Writes the spec of an earlier version as a new version.
 pub fn revert(record: &JobRecord, version: u64, actor: &mut Actor) -> Result<WriteResult, OperationError> {
     let record = require_live(record)?;
-    let spec = with_resyncs(versions::spec_of(&record, version)?.clone(), &record);
+    let spec = with_standing_requests(versions::spec_of(&record, version)?.clone(), &record);
     Ok(replace(record, spec, actor, "revert", &format!("to version {version}")))
 }
 

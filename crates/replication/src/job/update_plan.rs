@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use self::KeyEffect::{
     Encoding, Immediate, NextGroup, Placement, Progress, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress, TargetAddress,
+    TopicScope,
 };
 use crate::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 
@@ -197,6 +198,8 @@ enum KeyEffect {
     /// The key defines what the job replicates. A running sink ends the stream between two transactions, and the next stream
     /// copies the affected tables.
     Scope,
+    /// `Scope` for a job that writes to Kafka.
+    TopicScope,
     /// The progress on the target depends on the value.
     Progress,
     /// The value can change the bytes, partition or topic of the key of any Kafka record.
@@ -292,6 +295,13 @@ pub struct Difference {
     pub note: &'static str,
 }
 
+impl Difference {
+    /// Whether the key decides the record key, the partition or the topic of a Kafka job's rows.
+    pub fn moves_records(&self) -> bool {
+        matches!(entry_for(&self.path).effect, RecordKeys | RecordSchemas)
+    }
+}
+
 /// Maximum length of the text of one difference. A job may have thousands of tables, which would not fit on a screen.
 const TEXT_CHARS_MAX: usize = 400;
 
@@ -301,6 +311,7 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
     let classify = |field: FieldDifference| {
         let effect = match entry_for(&field.path).effect {
             RecordSchemas if has_schemas => RecordKeys,
+            Scope if new["sink"]["kind"] == "kafka" => TopicScope,
             effect => effect,
         };
         let (impact, note) = impact(effect, standing);
@@ -409,6 +420,11 @@ fn impact(effect: KeyEffect, standing: UpdateBase) -> (Impact, &'static str) {
         Scope => (
             Impact::CopyTables,
             "new and changed tables are copied while the others keep streaming; tables removed from the job remain on the target",
+        ),
+        TopicScope => (
+            Impact::CopyTables,
+            "new and changed tables are published while the others keep streaming. The keys of rows that a changed table no longer \
+             selects, or that get another topic, are deleted; tables removed from the job keep their keys",
         ),
         _ if !is_running => (
             Impact::Live,

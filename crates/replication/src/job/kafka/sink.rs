@@ -67,7 +67,7 @@ pub struct KafkaSink {
     #[serde(default = "default_auto_resync_rows")]
     pub auto_resync_rows: u64,
     /// The topics whose consumers may miss deletes. `peer resume --accept-missing-deletes` adds one, and `"*"` stands for
-    /// all. The job remembers a topic even if you remove it here.
+    /// all. A named topic stays in the list through updates.
     #[schemars(extend("examples" = [["orders.shop.events"]], "x-see" = "../guides/kafka.md"))]
     #[serde(default)]
     pub missing_deletes: Vec<String>,
