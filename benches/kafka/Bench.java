@@ -68,6 +68,9 @@ class Bench {
         System.out.println("\n| transactions/s | p50 | p99 |\n|---|---|---|");
         latency(50);
         latency(300);
+        System.out.println("\n| table | peer resync, rows/s | Debezium snapshot, rows/s | ratio | peer verify, rows/s |");
+        System.out.println("|---|---|---|---|---|");
+        repair(scaled(1_000_000));
     }
 
     private int scaled(int count) {
@@ -81,7 +84,7 @@ class Bench {
         var engines = new ArrayList<Debezium>();
         for (int run = 0; run <= runs; run++) {
             jobs.add(new Job(table, run).pause());
-            engines.add(new Debezium(table, run));
+            engines.add(new Debezium(table, run, "no_data").notePosition());
         }
         source.fill(table, transactions, rowsEach);
         int rows = transactions * rowsEach;
@@ -125,6 +128,24 @@ class Bench {
         double[] millis = new double[count];
         Arrays.setAll(millis, row -> (arrived.get(row) - sent[row]) / 1e6);
         System.out.printf("| %d | %.1f ms | %.1f ms |%n", perSecond, percentile(millis, warmUp, 50), percentile(millis, warmUp, 99));
+    }
+
+    /** Repairs a topic in which one row in a thousand is outdated. Debezium can only publish the table again. Run 0 does not count. */
+    private void repair(int rows) throws Exception {
+        String table = source.createTable("repair");
+        source.fill(table, 1, rows);
+        Job job = new Job(table, 0);
+        double[] resyncs = new double[runs + 1], snapshots = resyncs.clone(), verifications = resyncs.clone();
+        for (int run = 0; run <= runs; run++) {
+            source.runUnlogged("UPDATE " + table + " SET customer = customer + 1 WHERE id % 1000 = 0");
+            resyncs[run] = rows / peers.seconds("resync", job.name, "--yes", "--wait");
+            verifications[run] = rows / peers.seconds("verify", job.name);
+            var engine = new Debezium(table, run, "initial");
+            engine.catchUp(rows);
+            snapshots[run] = broker.rowsPerSecond(engine.topic, rows);
+        }
+        double peer = percentile(resyncs, 1, 50), debezium = percentile(snapshots, 1, 50);
+        System.out.printf("| %,d rows | %,.0f | %,.0f | %.1f | %,.0f |%n", rows, peer, debezium, peer / debezium, percentile(verifications, 1, 50));
     }
 
     private static double percentile(double[] values, int warmUp, int percent) {
@@ -176,12 +197,12 @@ class Bench {
         }
     }
 
-    /** Debezium's engine, which notes its position in the binlog when it is created and goes on from there later. */
+    /** Debezium's engine. Each run goes on from the position of the one before. */
     private class Debezium {
         private final Properties settings = new Properties();
         private final String topic;
 
-        Debezium(String table, int run) throws Exception {
+        Debezium(String table, int run, String snapshotMode) throws Exception {
             topic = "debezium-" + table + "-" + run;
             settings.load(new StringReader("""
                 name=bench
@@ -194,7 +215,7 @@ class Bench {
                 database.ssl.mode=disabled
                 database.server.id=77
                 table.include.list=bench.%s
-                snapshot.mode=no_data
+                snapshot.mode=%4$s
                 include.schema.changes=false
                 extended.headers.enabled=false
                 converter.schemas.enable=false
@@ -205,11 +226,15 @@ class Bench {
                 offset.storage.file.filename=%3$s.offsets
                 schema.history.internal=io.debezium.storage.file.history.FileSchemaHistory
                 schema.history.internal.file.filename=%3$s.history
-                heartbeat.interval.ms=100
-                """.formatted(source.port, table, folder.resolve(topic))));
+                """.formatted(source.port, table, folder.resolve(topic), snapshotMode)));
+        }
+
+        Debezium notePosition() throws Exception {
             // The heartbeat that follows the snapshot stores the position.
+            settings.setProperty("heartbeat.interval.ms", "100");
             runUntil(heartbeats -> !heartbeats.isEmpty());
             settings.remove("heartbeat.interval.ms");
+            return this;
         }
 
         void catchUp(int rows) throws Exception {
@@ -252,6 +277,13 @@ class Bench {
             String output = new String(process.getInputStream().readAllBytes());
             if (process.waitFor() != 0) throw new IllegalStateException(command + " failed: " + output);
             return output;
+        }
+
+        /** Returns how long a command takes. It must succeed. */
+        double seconds(String... words) throws Exception {
+            long start = System.nanoTime();
+            ask(words);
+            return (System.nanoTime() - start) / 1e9;
         }
 
         void awaitPaused(String job, boolean isPaused) throws Exception {
@@ -313,6 +345,10 @@ class Bench {
 
         void insert(String table, int id) throws SQLException {
             session.execute("INSERT INTO %s SELECT %s FROM (SELECT %d AS n) s".formatted(table, ROW, id));
+        }
+
+        void runUnlogged(String sql) throws SQLException {
+            for (String statement : List.of("SET sql_log_bin = 0", sql, "SET sql_log_bin = 1")) session.execute(statement);
         }
 
         String executed() throws SQLException {
