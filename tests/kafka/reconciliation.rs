@@ -1,6 +1,10 @@
 //! A topic is made equal to its table by difference, and `peer verify` proves it.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use itertools::Itertools;
+use peer_kafka::client::{KafkaProducer, ProducerSettings};
 use serde_json::{Value, json};
 
 use crate::advice::printed_fix::PrintedFix;
@@ -29,6 +33,51 @@ fn differing(cluster: &TestCluster, words: &[&str]) -> String {
         String::from_utf8_lossy(&output.stderr)
     );
     text
+}
+
+fn assert_not_compared(cluster: &TestCluster, reason: &str) {
+    let output = cluster.peers.any().cli(&["verify", &cluster.job.name, "--json"]);
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(report.contains("not_compared") && report.contains(reason), "{report}");
+}
+
+/// Removes the first three records from a partition of the topic of `t`.
+fn expire_records(cluster: &TestCluster, partition: u32) {
+    let file = guard::folder().join(format!("{}.json", cluster.job.name));
+    let place = json!({"topic": cluster.expand("{}.{}.t"), "partition": partition, "offset": 3});
+    std::fs::write(&file, json!({"version": 1, "partitions": [place]}).to_string()).unwrap();
+    cluster
+        .broker()
+        .script("tool", &["delete-records", "--offset-json-file", file.to_str().unwrap()]);
+}
+
+/// Writes a record to partition 0 of the topic of `t` as another program would, and leaves its transaction open. No consumer can
+/// read beyond it.
+fn begin_foreign_record(cluster: &TestCluster, key: Option<Bytes>, value: &Value) -> KafkaProducer {
+    let settings = ProducerSettings {
+        transactional_id: cluster.expand("foreign.{}"),
+        compression: "none",
+        transaction_timeout: Duration::from_secs(600),
+        record_bytes_max: 1 << 20,
+    };
+    let topic = cluster.expand("{}.{}.t");
+    let client = cluster.runtime.block_on(cluster.broker().client());
+    let mut producer = cluster.runtime.block_on(client.producer(settings)).unwrap();
+    let name = topic.as_str().into();
+    let sending = producer.send(&name, 0, key, Some(value.to_string().into()), Vec::new());
+    cluster.runtime.block_on(sending).unwrap();
+    until("the broker has the record", || {
+        let producers = ["describe-producers", "--topic", &topic, "--partition", "0"];
+        let table = cluster.broker().script("tool", &[&["transactions"], &producers[..]].concat());
+        // The last column is the first offset of the open transaction.
+        let is_open = |line: &str| {
+            line.split_whitespace()
+                .last()
+                .is_some_and(|offset| offset.parse::<u64>().is_ok())
+        };
+        table.lines().any(is_open).then_some(())
+    });
+    producer
 }
 
 #[test]
@@ -234,26 +283,25 @@ fn peer1513_expired_records_pause_the_job_once() {
     let cluster = with_rows("expired", 10);
     let sink = "topics.config = { 'cleanup.policy' = 'delete' }";
     cluster.start_kafka_job(sink);
-    let offsets = guard::folder().join(format!("{}.json", cluster.job.name));
     let topic = cluster.expand("{}.{}.t");
-    std::fs::write(
-        &offsets,
-        json!({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": 3}]}).to_string(),
-    )
-    .unwrap();
-    cluster
-        .broker()
-        .script("tool", &["delete-records", "--offset-json-file", offsets.to_str().unwrap()]);
+    expire_records(&cluster, 0);
     // New values need no deletes.
     cluster.on_source(&["ALTER TABLE {}.t ADD n INT DEFAULT 1"]);
     cluster.assert_topic_equal("t");
+    assert_not_compared(&cluster, "records have expired");
 
     cluster.on_source(&["TRUNCATE {}.t"]);
     let fix = PrintedFix::await_for(&cluster, "PEER1513");
     assert_eq!(cluster.status()["state"], "paused");
     fix.follow("let consumers remove", || ()).recover(&cluster);
     cluster.assert_topic_equal("t");
-    cluster.cli(&["submit", "--update", &cluster.kafka_job_file(sink)]);
+    cluster.cli(&[
+        "submit",
+        "--update",
+        &cluster.kafka_job_file(&format!("{sink}\ncompression = 'none'")),
+    ]);
+    let shown = String::from_utf8(cluster.peers.any().cli(&["show", &cluster.job.name]).stdout).unwrap();
+    assert!(shown.contains(&format!("missing_deletes = [\"{topic}\"]")), "{shown}");
     cluster.on_source(&["INSERT INTO {}.t (id) VALUES (1)", "TRUNCATE {}.t"]);
     cluster.assert_topic_equal("t");
     assert_eq!(cluster.status()["missing_deletes"], json!([topic]));
@@ -507,7 +555,8 @@ fn repaired_row_leaves_its_old_partition() {
         .columns("id INT PRIMARY KEY, g DECIMAL(5,1)")
         .build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)"]);
-    cluster.start_kafka_job("topics.partitions = 3\npartition_columns = { '{}.t' = ['g'] }");
+    let sink = "topics.partitions = 3\npartition_columns = { '{}.t' = ['g'] }";
+    cluster.cli(&["submit", &cluster.accepting_job_file("'moved-keys'", sink), "--wait"]);
     cluster.on_source(&["ALTER TABLE {}.t MODIFY g DECIMAL(6,2)"]);
     cluster.await_up_to_date();
     let records = cluster.read_topic("{}.{}.t");
@@ -579,12 +628,7 @@ fn verify_says_that_it_cannot_compare_a_shortened_row() {
         .build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, REPEAT('a', 2000000))"]);
     cluster.start_kafka_job("oversized = 'skeleton'");
-    let output = cluster.peers.any().cli(&["verify", &cluster.job.name, "--json"]);
-    let report = String::from_utf8(output.stdout).unwrap();
-    assert!(
-        report.contains("not_compared") && report.contains("oversized rows"),
-        "{report}"
-    );
+    assert_not_compared(&cluster, "oversized rows");
 }
 
 #[test]
@@ -597,4 +641,109 @@ fn verify_finds_a_column_that_was_added_without_logging() {
     cluster.resync_topics();
     cluster.assert_topic_equal("t");
     assert_eq!(cluster.job_command("verify")["verdict"], "equal");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_partition_column_outside_the_key_is_refused_and_stops_a_running_job() {
+    let cluster = with_rows("outside", 20);
+    let sink = "topics.partitions = 3\npartition_columns = { '{}.t' = ['v'] }";
+    assert!(
+        cluster
+            .refusal(&["submit", &cluster.kafka_job_file(sink)])
+            .contains("PEER1508")
+    );
+    cluster.cli(&["submit", &cluster.accepting_job_file("'moved-keys'", sink), "--wait"]);
+    cluster.cli(&["submit", &cluster.kafka_job_file(sink), "--update", "--no-check"]);
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 1", "INSERT INTO {}.t VALUES (1, 'moved')"]);
+    let entry = cluster.expand(r#""{}.t" = ["id","v"]"#);
+    PrintedFix::await_for(&cluster, "PEER1508")
+        .edit(
+            &entry,
+            cluster.kafka_job_file(&format!("{sink}\nkey_columns = {{ {entry} }}")),
+        )
+        .recover(&cluster);
+    cluster.assert_topic_equal("t");
+    assert_eq!(cluster.job_command("verify")["verdict"], "equal");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p9_verify_does_not_trust_a_key_that_is_in_two_partitions() {
+    for operation in ["u", "d"] {
+        let cluster = with_rows("scattered", 20);
+        cluster.start_kafka_job("topics.partitions = 2");
+        let records = cluster.records("t", 20);
+        let real = records.iter().find(|record| record.partition == 1).unwrap();
+        let mut value = real.value.clone();
+        value["op"] = operation.into();
+        let mut producer = begin_foreign_record(&cluster, real.raw_key.clone(), &value);
+        cluster.runtime.block_on(producer.commit()).unwrap();
+        assert_not_compared(&cluster, "several partitions");
+    }
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn status_names_a_dropped_table_until_its_keys_are_deleted() {
+    let cluster = with_rows("dropping", 5);
+    cluster.start_kafka_job("");
+    let mut producer = begin_foreign_record(&cluster, Some("other".into()), &json!({}));
+    cluster.on_source(&["DROP TABLE {}.t"]);
+    let name = cluster.expand("{}.t");
+    let status = cluster.await_status("it names the table", |status| status["removed_tables"] == json!([name]));
+    assert_eq!(status["caught_up"], false);
+    cluster.runtime.block_on(producer.abort()).unwrap();
+    assert_eq!(cluster.await_up_to_date()["removed_tables"], Value::Null);
+    assert_eq!(cluster.consumed("t"), []);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn records_that_expire_during_a_reconciliation_pause_the_job() {
+    let cluster = with_rows("expiring", 20);
+    cluster.start_kafka_job("topics.partitions = 2\ntopics.config = { 'cleanup.policy' = 'delete' }");
+    let mut producer = begin_foreign_record(&cluster, Some("other".into()), &json!({}));
+    cluster.on_source(&["TRUNCATE {}.t"]);
+    until("the job waits in partition 0", || {
+        cluster.peers.any().log().contains("reconciliation started").then_some(())
+    });
+    expire_records(&cluster, 1);
+    cluster.runtime.block_on(producer.abort()).unwrap();
+    PrintedFix::await_for(&cluster, "PEER1513")
+        .follow("let consumers remove", || ())
+        .recover(&cluster);
+    assert_eq!(cluster.consumed("t"), []);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn key_that_a_swap_converts_is_not_lost_by_a_job_without_a_copy() {
+    let mut cluster = TestCluster::builder("swappedkey")
+        .kafka(Broker::shared())
+        .columns("id DECIMAL(5,0), c VARCHAR(9) NOT NULL, PRIMARY KEY (id, c)")
+        .build();
+    cluster.job.start = "now";
+    cluster.start_kafka_job("");
+    cluster.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'a ')",
+        "CREATE TABLE {}._t_new LIKE {}.t",
+        "ALTER TABLE {}._t_new MODIFY c CHAR(9) NOT NULL",
+        "INSERT INTO {}._t_new SELECT * FROM {}.t",
+        "RENAME TABLE {}.t TO {}._t_old, {}._t_new TO {}.t",
+    ]);
+    PrintedFix::await_for(&cluster, "PEER1514").recover(&cluster);
+    cluster.assert_topic_equal("t");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p26_plan_says_what_an_update_does_to_a_topic() {
+    let mut cluster = with_rows("plan", 5);
+    cluster.start_kafka_job("");
+    let other_format = cluster.refusal(&["plan", &cluster.kafka_job_file("format = 'canal-json'")]);
+    assert!(other_format.contains("a new job with new topics"), "{other_format}");
+    cluster.job.table_rule = "table = 't'\nwhere = 'id < 3'";
+    let plan = cluster.cli(&["plan", &cluster.kafka_job_file("")]);
+    assert!(plan["differences"].to_string().contains("no longer selects"), "{plan:#}");
 }

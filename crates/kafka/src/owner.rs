@@ -10,6 +10,7 @@ use peer_replication::job::kafka::KafkaSink;
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::stream::{BinlogPosition, CopyRow, Fingerprint, Progress, TransactionId, TransactionSet};
 use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
 
 use crate::brokers;
 use crate::client::cluster::KafkaClient;
@@ -90,6 +91,11 @@ impl FencedWriter {
 
     pub(crate) fn ledger(&self) -> &Ledger {
         &self.ledger
+    }
+
+    /// See `MetaContent::stored_tables`.
+    pub(crate) fn stored_tables(&self) -> Result<Vec<TableSchema>, KafkaError> {
+        Ok(self.writer.content().stored_tables()?)
     }
 
     /// Returns the number of partitions of each topic to which the job writes.

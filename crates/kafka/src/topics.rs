@@ -150,19 +150,10 @@ impl<'a> RequiredTopic<'a> {
     pub(crate) fn compare(&self, found: Option<(TopicId, u32)>, written: WrittenTopic) -> Result<(), KafkaError> {
         let resync = Action::from(Remedy::ResyncKeepingPosition).note("First let consumers discard the topic's rows.");
         let (problem, fix) = match found {
-            None => {
-                let NewTopicSpec {
-                    name,
-                    partitions,
-                    replicas,
-                    config,
-                } = self.spec();
-                let create = commands::create_topic(self.sink, &name, written.partitions.or(partitions), replicas, &config);
-                (
-                    "the topic was deleted, along with the records that the job had written",
-                    Action::shell(create).then(resync),
-                )
-            }
+            None => (
+                "the topic was deleted, along with the records that the job had written",
+                self.creation(written.partitions).then(resync),
+            ),
             Some((id, _)) if written.id.is_some_and(|known| known != id) => (
                 "the topic was deleted and created again, so it lacks the records that the job had written",
                 resync,
@@ -180,12 +171,7 @@ impl<'a> RequiredTopic<'a> {
     /// Checks that the topic's settings are suitable. For an existing topic these are the settings in `found`; otherwise they are
     /// the settings that it would be created with.
     pub(crate) fn validate(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
-        let NewTopicSpec {
-            name,
-            partitions,
-            replicas,
-            config,
-        } = self.spec();
+        let NewTopicSpec { name, config, .. } = self.spec();
         let would_be_compacted = config.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         let is_compacted = found.map_or(would_be_compacted, |found| found.is_compacted);
         let batch_bytes = self.sink.message_bytes().min(MESSAGE_BYTES_DEFAULT);
@@ -216,11 +202,24 @@ impl<'a> RequiredTopic<'a> {
             ),
             _ if found.is_none() && !self.sink.topics.create => (
                 "the topic does not exist, and the job has create = false",
-                Action::shell(commands::create_topic(self.sink, &name, partitions, replicas, &config)),
+                self.creation(None),
             ),
             _ => return Ok(()),
         };
         Err(self.unsuitable(problem, fix))
+    }
+
+    /// Returns the command that creates the topic. `partitions` overrides the job's setting.
+    fn creation(&self, partitions: Option<u32>) -> Action {
+        let spec = self.spec();
+        let partitions = partitions.or(spec.partitions);
+        Action::shell(commands::create_topic(
+            self.sink,
+            &spec.name,
+            partitions,
+            spec.replicas,
+            &spec.config,
+        ))
     }
 
     fn unsuitable(&self, problem: &str, fix: Action) -> KafkaError {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use peer_flow::disk::SpillFolder;
 use peer_replication::apply::RowDisplay;
-use peer_replication::job::JobSpec;
 use peer_replication::job::kafka::KafkaSink;
+use peer_replication::job::{JobSpec, Risk};
 use peer_replication::stream::Progress;
 use peer_replication::verify::DifferenceKind;
 use peer_schema::row::Row;
@@ -95,7 +95,7 @@ impl JobTopics {
             return Err(ClientError::Denied(problem.into()).into());
         }
         let extents = self.client.extents(topic).await?;
-        let keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?;
+        let keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?.tracking_partitions();
         let fold = TopicFold::new(Some(self.client.clone()), keys, extents);
         fold.load().await?;
         let extents = self.client.extents(topic).await?;
@@ -249,9 +249,15 @@ impl TopicRows {
     }
 
     /// Returns what the comparison, once finished, has had to leave out.
-    pub fn omission(&self) -> Option<&'static str> {
+    pub fn omission(&self, accepted: &[Risk]) -> Option<&'static str> {
         if self.has_expired_records {
             return Some("records have expired, so consumers may have keys that the topic no longer shows");
+        }
+        if self.fold.keys().has_scattered_keys() && !accepted.contains(&Risk::MovedKeys) {
+            return Some(
+                "a key has records in several partitions, and consumers may keep any of them; to compare the newest, accept \
+                 `moved-keys`",
+            );
         }
         if self.is_shared && self.fold.keys().count(0, FoldState::Unmatched) > 0 {
             return Some("the topic has further keys, and the job cannot tell its own from other writers'");

@@ -163,7 +163,10 @@ impl TopicComparison {
         comparison.report_topic().await?;
         args.report.send_modify(|report| {
             let result = &mut report.tables[index];
-            result.left_out = rows.omission().filter(|_| result.differences == 0).map(str::to_owned);
+            result.left_out = rows
+                .omission(&self.spec.accept)
+                .filter(|_| result.differences == 0)
+                .map(str::to_owned);
         });
         Ok(())
     }
@@ -194,7 +197,7 @@ fn removed_tables(topics: &JobTopics) -> impl Iterator<Item = TableResult> {
         source: name.to_string(),
         target: name.to_string(),
         definition_differences: Vec::from_iter(
-            is_stale.then(|| "the table is gone, but its topic still has its keys".to_owned()),
+            is_stale.then(|| "the table is gone, but its topic may still have its keys".to_owned()),
         ),
         left_out: (!is_stale).then(|| "the table is gone, and its keys are being deleted".to_owned()),
         is_done: true,

@@ -60,10 +60,7 @@ fn render_status(view: &StatusView, width: u16) -> String {
     if !view.accepted_risks.is_empty() {
         write_wrapped(line, "accepts", &view.accepted_risks.join(", "), width);
     }
-    if !view.details.missing_deletes.is_empty() {
-        let topics = view.details.missing_deletes.join(", ");
-        write_wrapped(line, "deletes", &format!("consumers may miss deletes in {topics}"), width);
-    }
+    write_topics(line, view, width);
     write_commits(line, view, width);
     if let Some(report) = &view.details.verification {
         write_wrapped(line, "compared", &format_verification(report), width);
@@ -112,6 +109,18 @@ pub(crate) fn write_skipped_tables(text: &mut String, tables: &[String], width: 
             ErrorCode::OnlineDdlTables
         );
         write_wrapped(text, "skipped", &words, width);
+    }
+}
+
+/// Appends the deletes that a Kafka job's consumers have yet to get, or will never get.
+fn write_topics(text: &mut String, view: &StatusView, width: u16) {
+    if !view.details.removed_tables.is_empty() {
+        let tables = view.details.removed_tables.join(", ");
+        write_wrapped(text, "removed", &format!("deleting the keys of {tables}"), width);
+    }
+    if !view.details.missing_deletes.is_empty() {
+        let topics = view.details.missing_deletes.join(", ");
+        write_wrapped(text, "deletes", &format!("consumers may miss deletes in {topics}"), width);
     }
 }
 

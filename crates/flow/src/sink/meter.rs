@@ -83,7 +83,6 @@ struct State {
     moved_at: Duration,
     causes: BTreeMap<StallSource, Diagnostic>,
     is_resync_pending: bool,
-    is_deleting_keys: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
     uncommitted: Option<(TransactionSet, Duration)>,
@@ -303,12 +302,12 @@ impl SinkMeter {
         self.state.lock().is_resync_pending = is_pending;
     }
 
-    /// Records whether topics still have the keys of dropped or renamed tables, why some are stale, and which may lack deletes for
+    /// Records the dropped or renamed tables whose keys are being deleted, why some topics are stale, and which may lack deletes for
     /// good.
-    pub fn set_topics(&self, is_deleting_keys: bool, stale: Option<Diagnostic>, missing_deletes: Vec<String>) {
+    pub fn set_topics(&self, removed_tables: Vec<String>, stale: Option<Diagnostic>, missing_deletes: Vec<String>) {
         let state = &mut *self.state.lock();
         state.status.stale = stale;
-        state.is_deleting_keys = is_deleting_keys;
+        state.status.details.removed_tables = removed_tables;
         state.status.details.missing_deletes = missing_deletes;
     }
 
@@ -448,7 +447,7 @@ impl SinkMeter {
         status.is_stalled = status.reason.is_some() || state.is_stalled(now);
         status.caught_up = status.phase == SinkPhase::Streaming
             && !state.is_resync_pending
-            && !state.is_deleting_keys
+            && status.details.removed_tables.is_empty()
             && status.stale.is_none()
             && state.causes.is_empty()
             && state.lag.is_caught_up(now);

@@ -3,7 +3,7 @@
 //! The commit of an event also marks the tables that it has changed without logging rows, so a crash cannot separate the two.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools;
@@ -21,16 +21,17 @@ use tracing::info;
 use super::KafkaApplier;
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
-use crate::format::error::FormatError;
 use crate::format::record::{RecordSource, SchemaEvent};
 use crate::format::row_owner::RowOwner;
 use crate::meta_topic::now_us;
 use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
 use crate::round::RoundMemberState;
-use crate::state::ledger::{DeleteObstacle, Ledger, RuleFacts, SurplusKeys, TopicState};
-use crate::state::schedule::{ChangeCause, TopicCircumstances, Treatment};
-use crate::state::table_changes::{Before, EventOutcome, affected_tables, copy_of, table_of};
+use crate::state::event_plan::{EventFacts, EventPlan};
+use crate::state::ledger::{Ledger, RuleFacts, SurplusKeys, TopicState};
+use crate::state::schedule::{ChangeCause, Treatment};
+use crate::state::stale::stale_tables;
+use crate::state::table_changes::{Before, EventOutcome, Predecessor, affected_tables, table_of};
 use crate::state::writers::TopicWriters;
 use crate::topics::{WrittenTopic, WrittenTopics};
 
@@ -38,14 +39,6 @@ use crate::topics::{WrittenTopic, WrittenTopics};
 /// for each, so that the checks take a small part of its time.
 const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const CHECK_TIME_PER_TOPIC: Duration = Duration::from_millis(2);
-
-/// The result of an event, ready to be committed.
-struct Planned {
-    progress: Progress,
-    ledger: Ledger,
-    /// The tables whose copies begin again, and how.
-    treated: Vec<(SchemaId, Treatment)>,
-}
 
 /// Returns what the job knows about the topics to which it writes.
 pub(super) fn written_topics(owner: &FencedWriter, spec: &JobSpec) -> WrittenTopics {
@@ -74,8 +67,21 @@ impl KafkaApplier<'_> {
         first.scope = Some(Box::new(self.job.spec.scope()));
         self.open_publisher(&first.tables, &WrittenTopics::new(), &self.job.spec.accept)
             .await?;
-        let changes = self.before().after_start(first, self.owner.ledger().encoding.as_ref());
-        let mut ledger = self.ledger_with_topics(|_| false).await?;
+        self.check_inherited_topics().await?;
+        let predecessor = Predecessor {
+            tables: &self.owner.stored_tables()?,
+            records: self.owner.ledger().encoding.as_ref().unwrap_or(&self.sink.records),
+        };
+        let wanted = self.job.spec.scope().selector();
+        let mut changes = self
+            .before()
+            .after_start(first, predecessor, |name| wanted.choice(name).is_some());
+        let mut ledger = self.owner.ledger().clone();
+        ledger.succeed(&changes.progress.source_uuid);
+        let mut ledger = self.with_topics(ledger, |_| false).await?;
+        if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
+            changes.keep_removed_rows(&mut ledger);
+        }
         ledger.encoding = Some(self.sink.records.clone());
         // Only `peer resync` restarts a job that has lost its meta topic, and that command declares the records to be the job's.
         if !self.job.spec.resyncs.is_empty() {
@@ -121,7 +127,9 @@ impl KafkaApplier<'_> {
         }
         self.open_publisher(&changes.progress.tables, &written, &self.job.spec.accept)
             .await?;
-        let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
+        let mut ledger = self
+            .with_topics(self.owner.ledger().clone(), |topic| written.contains_key(topic))
+            .await?;
         self.confirm_topics(&mut ledger, &changes.progress, is_requested);
         if self
             .owner
@@ -135,7 +143,7 @@ impl KafkaApplier<'_> {
             }
         }
         if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
-            keep_removed_rows(&mut changes, &mut ledger);
+            changes.keep_removed_rows(&mut ledger);
         }
         let planned = self.plan(changes, ledger).await?;
         let before = self.owner.progress();
@@ -196,12 +204,15 @@ impl KafkaApplier<'_> {
             accepted.extend(exact.is_ok().then_some(Risk::SharedKeys));
         }
         self.open_publisher(&tables, &written, &accepted).await?;
-        let mut ledger = self.ledger_with_topics(|topic| written.contains_key(topic)).await?;
+        let mut ledger = self
+            .with_topics(self.owner.ledger().clone(), |topic| written.contains_key(topic))
+            .await?;
         if is_skipped && matches!(ddl.kind, DdlKind::Truncate | DdlKind::DropTable | DdlKind::DropDatabase) {
-            keep_removed_rows(&mut changes, &mut ledger);
+            changes.keep_removed_rows(&mut ledger);
             for truncated in changes.changed.drain(..) {
-                let topic = table_of(&changes.progress, &truncated.table).map(|table| self.topic_of(table));
-                topic.into_iter().for_each(|topic| keep_rows(&mut ledger, &topic));
+                if let Some(table) = table_of(&changes.progress, &truncated.table) {
+                    ledger.keep_rows(&self.topic_of(table));
+                }
             }
         }
         let planned = self.plan(changes, ledger).await?;
@@ -226,7 +237,7 @@ impl KafkaApplier<'_> {
         self.close_group().await?;
         // Before format 7, nothing was recorded. Only a job without a copy is likely to have taken its topics over.
         let has_copy = self.job_has_copy();
-        let mut ledger = self.ledger_with_topics(|_| has_copy).await?;
+        let mut ledger = self.with_topics(self.owner.ledger().clone(), |_| has_copy).await?;
         for topic in self.newly_shared_topics() {
             info!(topic, "another job writes to the topic too");
             ledger
@@ -234,6 +245,7 @@ impl KafkaApplier<'_> {
                 .entry(topic)
                 .and_modify(|topic| topic.has_foreign_records = true);
         }
+        ledger.source = Some(self.owner.progress().source_uuid.clone());
         let recorded = ledger.encoding.replace(self.sink.records.clone());
         let recorded = recorded.unwrap_or_else(|| self.sink.records.clone());
         if ledger == *self.owner.ledger() {
@@ -296,12 +308,33 @@ impl KafkaApplier<'_> {
     pub(super) fn report_tables(&self) {
         let (meter, progress, ledger) = (self.report.meter(), self.owner.progress(), self.owner.ledger());
         meter.set_topics(
-            ledger.removed.iter().any(|table| !table.is_stale),
+            ledger.pending_removals(),
             stale_tables(progress, ledger),
             ledger.exceptions(self.sink),
         );
         meter.scope(progress.scope.as_deref());
         meter.set_tables(&progress.tables, |_| TableKind::Topic);
+    }
+
+    /// Fails if a purged job's topic has gained partitions. Unlike a running job, a new one may use a topic that was replaced.
+    async fn check_inherited_topics(&self) -> Result<(), KafkaError> {
+        let Some(client) = self.client.filter(|_| !self.job.spec.accepts(Risk::MovedKeys)) else {
+            return Ok(());
+        };
+        let mut inherited = WrittenTopics::new();
+        for (name, (id, _)) in self.publisher.identities() {
+            if let Some(topic) = self.owner.ledger().topics.get(name).filter(|topic| topic.id == *id) {
+                let partitions = topic.partitions;
+                inherited.insert(
+                    name.clone(),
+                    WrittenTopic {
+                        id: Some(*id),
+                        partitions,
+                    },
+                );
+            }
+        }
+        self.publisher.check_topics(client, &inherited).await
     }
 
     /// Returns whether a statement is skipped.
@@ -420,10 +453,9 @@ impl KafkaApplier<'_> {
         Ok(used.map(|(topic, _)| topic).collect())
     }
 
-    /// Returns the ledger with all of the publisher's topics. A topic that is new to it has another writer's records, if any, unless
+    /// Returns `ledger` with all of the publisher's topics. A topic that is new to it has another writer's records, if any, unless
     /// `is_own` says otherwise.
-    async fn ledger_with_topics(&self, is_own: impl Fn(&str) -> bool) -> Result<Ledger, KafkaError> {
-        let mut ledger = self.owner.ledger().clone();
+    async fn with_topics(&self, mut ledger: Ledger, is_own: impl Fn(&str) -> bool) -> Result<Ledger, KafkaError> {
         let identities = self.publisher.identities().iter();
         let new: Vec<_> = identities
             .filter(|(name, (id, _))| ledger.topics.get(*name).is_none_or(|known| known.id != *id))
@@ -439,6 +471,9 @@ impl KafkaApplier<'_> {
                 ..ledger.topic(name)
             };
             ledger.topics.insert(name.clone(), state);
+        }
+        for (name, (_, partitions)) in self.publisher.identities() {
+            ledger.topics.entry(name.clone()).or_default().partitions = Some(*partitions);
         }
         ledger.record_acceptances(self.sink);
         Ok(ledger)
@@ -462,94 +497,20 @@ impl KafkaApplier<'_> {
         }
     }
 
-    /// Decides how each changed table catches up.
-    ///
-    /// # Errors
-    /// Consumers would keep rows that no delete can reach, or misread the new records.
-    async fn plan(&self, changes: EventOutcome, mut ledger: Ledger) -> Result<Planned, KafkaError> {
-        let EventOutcome {
-            mut progress,
-            mut changed,
-            removed,
-        } = changes;
-        // A topic that the job is writing has no rows of a table that is only now created, unless they were there before.
-        let written = self.owner.partitions();
-        let may_have_rows = |topic: String| !written.contains_key(&topic) || ledger.topic(&topic).has_foreign_records;
-        changed.retain(|change| {
-            let topic = || table_of(&progress, &change.table).map(|table| self.topic_of(table));
-            change.cause != ChangeCause::Created || topic().is_some_and(may_have_rows)
-        });
-        let ids: BTreeMap<TableName, usize> = progress.tables.iter().map(|table| table.name.clone()).zip(0..).collect();
-        let owner_of = |name: &TableName| RowOwner::new(&self.sink.records, &progress.tables[ids[name]]);
-        let owners: Vec<RowOwner> = changed.iter().map(|change| owner_of(&change.table)).collect();
-        let topics = owners
-            .iter()
-            .chain(removed.iter().map(|table| &table.owner))
-            .map(|owner| owner.topic.clone());
-        let used = self.used_topics(topics.unique().collect()).await?;
-        for table in removed
-            .into_iter()
-            .filter(|table| used.contains(&table.owner.topic) && self.client.is_some())
-        {
-            if ledger.surplus_keys(&table.owner, table.rule, false) == SurplusKeys::Kept {
-                keep_rows(&mut ledger, &table.owner.topic);
-            } else if table.key.is_some() {
-                ledger.removed.push(table);
-            } else if !ledger.accepts_missing_deletes(self.sink, &table.owner.topic) {
-                return Err(DeleteObstacle::NoKey.diagnostic(&table.owner).into());
-            }
-        }
-        let writers = TopicWriters::new(&progress.tables, self.job.other_writers.of(&self.job.spec));
-        let mut treated = Vec::new();
-        let mut rows = BTreeMap::new();
-        for (change, owner) in changed.into_iter().zip(owners) {
-            let surplus = writers.surplus_keys(&ledger, &owner, &progress.tables[ids[&change.table]]);
-            let on = TopicCircumstances {
-                job_has_copy: self.job_has_copy(),
-                has_records: used.contains(&owner.topic),
-                // Standard output has no keys to delete.
-                keeps_rows: surplus == SurplusKeys::Kept || self.client.is_none(),
-                is_shared: surplus == SurplusKeys::Shared,
-            };
-            if let Some(fault) = change.fault.as_ref().filter(|fault| on.has_records && !self.accepts(fault)) {
-                return Err(fault.diagnostic(self.sink).into());
-            }
-            if change.strands_rows(on) && !ledger.accepts_missing_deletes(self.sink, &owner.topic) {
-                return Err(DeleteObstacle::NoKey.diagnostic(&owner).into());
-            }
-            let treatment = change.treatment(on);
-            if matches!(treatment, Treatment::Reconcile(_)) && !on.is_shared {
-                ledger.removed.retain(|table| !table.owner.has_same_rows(&owner));
-            }
-            if let Some(row) = treatment.apply(&change.table, copy_of(&progress, &change.table)) {
-                treated.push((SchemaId(ids[&change.table] as u32), treatment));
-                rows.insert(change.table, row);
-            }
-        }
-        for row in &mut progress.copy {
-            if let Some(new) = rows.remove(&row.table) {
-                *row = new;
-            }
-        }
-        progress.copy.extend(rows.into_values());
-        Ok(Planned {
-            progress,
-            ledger,
-            treated,
-        })
-    }
-
-    fn accepts(&self, fault: &FormatError) -> bool {
-        let risk = if matches!(fault, FormatError::MovedKeys { .. }) {
-            Risk::MovedKeys
-        } else {
-            Risk::LossyValues
+    /// Reads the facts that the plan of an event needs, and makes it.
+    async fn plan(&self, outcome: EventOutcome, ledger: Ledger) -> Result<EventPlan, KafkaError> {
+        let facts = EventFacts {
+            sink: self.sink,
+            accepted: &self.job.spec.accept,
+            job_has_copy: self.job_has_copy(),
+            written_topics: self.owner.partitions().into_keys().collect(),
+            used_topics: self.used_topics(outcome.topics(&self.sink.records)).await?,
         };
-        self.job.spec.accepts(risk)
+        Ok(facts.plan(outcome, ledger, self.job.other_writers.of(&self.job.spec))?)
     }
 
     /// Commits progress that adds or redefines tables, together with the records that describe those and all that are copied.
-    async fn begin_tables(&mut self, planned: Planned, is_redefined: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
+    async fn begin_tables(&mut self, planned: EventPlan, is_redefined: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
         let redefined = (0..).zip(&planned.progress.tables).filter(|(_, table)| is_redefined(table));
         let copied = planned
             .treated
@@ -567,8 +528,8 @@ impl KafkaApplier<'_> {
         self.commit_planned(planned).await
     }
 
-    async fn commit_planned(&mut self, planned: Planned) -> Result<(), KafkaError> {
-        let Planned {
+    async fn commit_planned(&mut self, planned: EventPlan) -> Result<(), KafkaError> {
+        let EventPlan {
             progress,
             ledger,
             treated,
@@ -593,7 +554,7 @@ impl KafkaApplier<'_> {
     }
 
     /// When a table without a key is copied again, its rows do not replace the earlier records, so a truncate record comes first.
-    fn encode_replacements(&mut self, planned: &Planned, source: &RecordSource<'_>) -> Result<(), KafkaError> {
+    fn encode_replacements(&mut self, planned: &EventPlan, source: &RecordSource<'_>) -> Result<(), KafkaError> {
         for (id, _) in planned
             .treated
             .iter()
@@ -639,48 +600,6 @@ impl KafkaApplier<'_> {
         }
         Ok(())
     }
-}
-
-fn keep_rows(ledger: &mut Ledger, topic: &str) {
-    if let Some(topic) = ledger.topics.get_mut(topic) {
-        topic.keeps_rows = true;
-    }
-}
-
-fn keep_removed_rows(changes: &mut EventOutcome, ledger: &mut Ledger) {
-    for table in changes.removed.drain(..) {
-        keep_rows(ledger, &table.owner.topic);
-    }
-}
-
-/// Returns why the job is not up to date if it has given up a reconciliation.
-fn stale_tables(progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
-    const NAMED_MAX: usize = 20;
-    let stale = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
-    let mut names: Vec<String> = stale.map(|row| row.table.to_string()).collect();
-    let mut options: Vec<&str> = Vec::new();
-    let tables = names.clone();
-    names.extend(
-        ledger
-            .removed
-            .iter()
-            .filter(|table| table.is_stale)
-            .map(|table| table.owner.table.to_string()),
-    );
-    // Only a request for all tables reaches those that no longer exist.
-    if names.len() == tables.len() && tables.len() <= NAMED_MAX {
-        options.extend(tables.iter().flat_map(|name| ["--table", name]));
-    }
-    options.push("--yes");
-    let more = if names.len() > NAMED_MAX { " and others" } else { "" };
-    let sentence = format!(
-        "consumers may have outdated rows of {}{more}, because the repair exceeds `auto_resync_rows` or affects rows that the job has \
-         not published. New changes still arrive",
-        names.iter().take(NAMED_MAX).join(", ")
-    );
-    let fix = Action::job_command("resync", &options)
-        .note("This publishes the rows that differ, and deletes the keys that the source lacks.");
-    (!names.is_empty()).then(|| Diagnostic::stating(ErrorCode::KafkaStaleTable, "Kafka", sentence, fix))
 }
 
 fn unknown_definition(gtid: &TransactionId, table: &TableName) -> Diagnostic {

@@ -24,6 +24,8 @@ pub(crate) enum FoldState {
     Fresh,
     /// The key was deleted after the fold began.
     Deleted,
+    /// The key had no row when the fold began. Only a fold that tracks partitions keeps such keys.
+    Absent,
 }
 
 /// How far an owner may exceed its limit during the load, because later records may delete keys.
@@ -32,12 +34,13 @@ const PEAK_FACTOR: u64 = 4;
 /// The digest of a record that lacks values.
 const SHORTENED: u64 = 0;
 
-const STATES: [FoldState; 5] = [
+const STATES: [FoldState; 6] = [
     FoldState::Unmatched,
     FoldState::Matched,
     FoldState::Different,
     FoldState::Fresh,
     FoldState::Deleted,
+    FoldState::Absent,
 ];
 
 /// How a row of the source compares with the fold.
@@ -97,7 +100,7 @@ impl Entry {
     }
 
     fn is_live(self) -> bool {
-        self.state != FoldState::Deleted
+        !matches!(self.state, FoldState::Deleted | FoldState::Absent)
     }
 }
 
@@ -129,6 +132,8 @@ pub(crate) struct FoldedKeys {
     owners: Vec<Owner>,
     /// The indexes of the owners, by their topics and table names.
     index: HashMap<String, HashMap<TableName, Vec<usize>>>,
+    tracks_partitions: bool,
+    has_scattered_keys: bool,
 }
 
 impl FoldedKeys {
@@ -153,7 +158,18 @@ impl FoldedKeys {
             table: SpillTable::new(spill)?,
             owners: owners.into_iter().map(owner).collect(),
             index,
+            tracks_partitions: false,
+            has_scattered_keys: false,
         })
+    }
+
+    /// Makes the fold keep deleted keys too, so that `has_scattered_keys` does not depend on the order of the partitions.
+    #[must_use]
+    pub(crate) fn tracking_partitions(self) -> Self {
+        Self {
+            tracks_partitions: true,
+            ..self
+        }
     }
 
     pub(crate) fn hasher(&self) -> RecordHasher {
@@ -169,12 +185,17 @@ impl FoldedKeys {
         self.owners[owner].is_abandoned || self.count(owner, FoldState::Unmatched) > self.owners[owner].keys_max
     }
 
-    pub(crate) fn state(&self, id: KeyId) -> Result<Option<FoldState>, KafkaError> {
+    /// Whether a key had a row in one partition and a record in another, so that its fold depends on the order of reading.
+    pub(crate) fn has_scattered_keys(&self) -> bool {
+        self.has_scattered_keys
+    }
+
+    pub(crate) fn state(&mut self, id: KeyId) -> Result<Option<FoldState>, KafkaError> {
         Ok(self.table.get(id)?.map(|bytes| Entry::from_bytes(bytes).state))
     }
 
     /// Returns the partition that has a key's row.
-    pub(crate) fn partition(&self, id: KeyId) -> Result<Option<u32>, KafkaError> {
+    pub(crate) fn partition(&mut self, id: KeyId) -> Result<Option<u32>, KafkaError> {
         let entry = self.table.get(id)?.map(Entry::from_bytes);
         Ok(entry.filter(|entry| entry.is_live()).map(|entry| entry.partition))
     }
@@ -236,7 +257,7 @@ impl FoldedKeys {
                 };
                 // Another writer's new row is no evidence that the source has deleted the key.
                 let is_fresh = is_fresh && (row.is_some() || matches!(change.content, RecordContent::Delete));
-                self.update(self.hasher.key(topic, &change.key), |old| folded(old, new, is_fresh))?;
+                self.fold_entry(self.hasher.key(topic, &change.key), new, is_fresh)?;
                 let peak_max = || self.owners[owner].keys_max.saturating_mul(PEAK_FACTOR);
                 if row.is_some() && !is_fresh && self.count(owner, FoldState::Unmatched) > peak_max() {
                     self.owners[owner].is_abandoned = true;
@@ -248,7 +269,7 @@ impl FoldedKeys {
 
     /// See `TopicFold::find_rows`. Any record with the digest of a key's row serves as its last.
     pub(super) fn find_rows(
-        &self,
+        &mut self,
         topic: &str,
         partition: u32,
         records: &[FetchedRecord],
@@ -279,6 +300,20 @@ impl FoldedKeys {
             }
         }
         Ok(found)
+    }
+
+    fn fold_entry(&mut self, id: KeyId, new: Entry, is_fresh: bool) -> Result<(), KafkaError> {
+        let absent = self.tracks_partitions.then_some(Entry {
+            state: FoldState::Absent,
+            ..new
+        });
+        let mut is_scattered = false;
+        self.update(id, |old| {
+            is_scattered = old.is_some_and(|old| old.partition != new.partition && (old.is_live() || new.is_live()));
+            folded(old, new, is_fresh).or(absent)
+        })?;
+        self.has_scattered_keys |= is_scattered;
+        Ok(())
     }
 
     /// Returns the owner and the digest of a record's row; `None` if it has no row of one of the fold's owners.

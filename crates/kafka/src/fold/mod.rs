@@ -114,12 +114,15 @@ impl TopicFold {
             return Ok(());
         };
         let mut reader = client.read_partition(topic, partition, offsets).await?;
+        let mut fetched = reader.next().await?;
         while !self.keys().is_abandoned(topic)
-            && let Some(records) = reader.next().await?
+            && let Some(records) = fetched
         {
             let topic = topic.to_owned();
-            self.with_keys(move |keys| keys.fold(&topic, partition, &records, is_fresh))
-                .await?;
+            let folding = self.with_keys(move |keys| keys.fold(&topic, partition, &records, is_fresh));
+            let (folded, next) = tokio::join!(folding, reader.next());
+            folded?;
+            fetched = next?;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::format::loss::Loss;
 use crate::format::maxwell::MaxwellEnvelope;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::format::row_writer::RowRecordWriter;
-use crate::format::table::{RawValues, RecordTable};
+use crate::format::table::{PartitionRule, RawValues, RecordTable};
 use crate::format::topic_list::TopicList;
 use crate::format::transaction::TransactionEvents;
 
@@ -74,8 +74,11 @@ impl Encoder {
     /// Makes the encoder fail rather than write a value or a key inexactly, except for the `accepted` risks.
     ///
     /// # Errors
-    /// Different rows can have the same record key.
+    /// Different rows can have the same record key, or the records of one key can be in different partitions.
     pub fn exact(mut self, accepted: &[Risk]) -> Result<Self, FormatError> {
+        if !accepted.contains(&Risk::MovedKeys) {
+            self.tables.iter().try_for_each(RecordTable::require_fixed_partitions)?;
+        }
         let risks = [Risk::LossyValues, Risk::SharedKeys];
         self.output.refused = risks.into_iter().filter(|risk| !accepted.contains(risk)).collect();
         match self.shared_keys.take() {
@@ -116,6 +119,7 @@ impl Encoder {
                 .skip(table.key().len())
                 .map(|at| columns[at].name.clone())
                 .collect(),
+            has_one_partition: matches!(table.partition_rule(), PartitionRule::Table),
             columns,
         }
     }

@@ -324,13 +324,20 @@ fn warns_about_surprising_output() {
     spec.partition_columns
         .extend(["s.t", "s.typo"].map(|name| (name.into(), vec!["c1".into()])));
     let warnings = format!("{:?}", Encoder::new(&spec, &[table, named("u")]).unwrap().warnings());
-    for expected in [
-        "uses character set big5",
-        "`c1` is not part of the key",
-        "does not replicate it",
-    ] {
+    for expected in ["uses character set big5", "does not replicate it"] {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
+}
+
+#[test]
+fn partition_columns_must_be_part_of_the_key() {
+    let mut spec = RecordSpec::new("p");
+    spec.partition_columns.insert("s.t".into(), vec!["c1".into()]);
+    let refusal = |spec: &RecordSpec, accepted: &[Risk]| encoder(spec).exact(accepted).err();
+    assert!(matches!(refusal(&spec, &[]), Some(FormatError::PartitionOutsideKey { .. })));
+    assert_eq!(refusal(&spec, &[Risk::MovedKeys]), None);
+    spec.key_columns.insert("s.t".into(), vec!["c0".into(), "c1".into()]);
+    assert_eq!(refusal(&spec, &[]), None);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::Risk;
 use peer_replication::job::kafka::{KafkaSink, commands};
 use peer_schema::sql::name::TableName;
+use serde_json::json;
 
 use crate::format::loss::{Loss, change_mode};
 
@@ -69,8 +70,21 @@ pub enum FormatError {
         "tables {other} and {table} share a topic, and their record keys do not name the table, so their rows can have the same key"
     )]
     KeyWithoutTable { table: TableName, other: TableName },
-    #[error("`partition_columns` of table {table} has changed, so the records of one key would be in two partitions")]
-    MovedKeys { table: TableName },
+    #[error("the partitioning of table {table} has changed, so the records of one key would be in two partitions")]
+    MovedKeys {
+        table: TableName,
+        /// Whether an update of the job can restore the setting.
+        is_updatable: bool,
+    },
+    #[error(
+        "partition column `{column}` of table {table} is not in the record key, so consumers may lose a row whose `{column}` changes"
+    )]
+    PartitionOutsideKey {
+        table: TableName,
+        column: String,
+        /// The columns of the record key.
+        key: Vec<String>,
+    },
     #[error("a row image of table {table} lacks columns or contains a partial JSON update, but a record needs the whole row")]
     PartialImage { table: TableName },
     /// The records of one shard could be revoked only by a truncate record, which would affect all shards.
@@ -99,6 +113,14 @@ impl FormatError {
         )
     }
 
+    /// Returns the risk with which a job accepts this fault of an event.
+    pub(crate) fn risk(&self) -> Risk {
+        match self {
+            Self::MovedKeys { .. } => Risk::MovedKeys,
+            _ => Risk::LossyValues,
+        }
+    }
+
     fn fix(&self, sink: &KafkaSink) -> Action {
         match self {
             Self::TopicName { .. } | Self::TopicCollision { is_table: false, .. } => Action::edit_job("change `topic` in [sink]"),
@@ -120,7 +142,17 @@ impl FormatError {
             )),
             Self::KeyWithoutTable { .. } => Action::edit_job(format!("add \"{}\" to `accept`", Risk::SharedKeys))
                 .note("Consumers must then add `source.table` to the key. A new job can set schemas = true instead."),
-            Self::MovedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]")),
+            Self::MovedKeys { is_updatable: true, .. } => {
+                Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]"))
+            }
+            Self::MovedKeys { .. } => {
+                Risk::MovedKeys.or_accept("purge the job, and submit it with the former `partition` in [sink]")
+            }
+            Self::PartitionOutsideKey { table, column, key } => {
+                let columns: Vec<&String> = key.iter().chain([column]).collect();
+                let entry = format!("{} = {}", json!(format!("{}.{}", table.schema, table.table)), json!(columns));
+                Risk::MovedKeys.or_accept(Action::edit_job(format!("add `{entry}` to `key_columns` in [sink]")))
+            }
             Self::PartialImage { .. } => {
                 Action::manual("set binlog_row_image=FULL and binlog_row_value_options='' on the source")
                     .then(Remedy::Skip)

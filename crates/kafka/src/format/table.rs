@@ -168,25 +168,22 @@ impl RecordTable {
     pub(crate) fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
         let fix = "convert the column to utf8mb4 if it contains any of the characters listed in docs/reference/kafka-formats.md";
         let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
-        of_charsets
-            .map(move |what| (self.name().clone(), what, fix.into()))
-            .chain(self.partition_warning())
+        of_charsets.map(move |what| (self.name().clone(), what, fix.into()))
     }
 
-    /// Returns a warning if records with the same key can end up in different partitions.
-    fn partition_warning(&self) -> Option<FormatWarning> {
-        let outside = self
+    /// Fails if records with the same key can end up in different partitions.
+    pub(crate) fn require_fixed_partitions(&self) -> Result<(), FormatError> {
+        match self
             .routing_columns()
-            .find(|at| !self.key.is_empty() && !self.key.contains(at))?;
-        let column = self.columns[outside].name();
-        Some((
-            self.name().clone(),
-            format!(
-                "partition column `{column}` is not part of the key: if its value changes, the row's records may be consumed \
-                 out of order"
-            ),
-            "partition only by columns that never change, or add the column to `key_columns`".into(),
-        ))
+            .find(|at| !self.key.is_empty() && !self.key.contains(at))
+        {
+            Some(outside) => Err(FormatError::PartitionOutsideKey {
+                table: self.name().clone(),
+                column: self.columns[outside].name().to_owned(),
+                key: self.key_names().map(str::to_owned).collect(),
+            }),
+            None => Ok(()),
+        }
     }
 }
 

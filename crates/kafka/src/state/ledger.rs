@@ -9,12 +9,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::row_owner::RowOwner;
 
+/// The length of a list in status.
+const LISTED_MAX: usize = 100;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     pub topics: BTreeMap<String, TopicState>,
     pub removed: Vec<RemovedTable>,
     /// The options with which the topics' records were written; `None` if the job is new, or began before format 7.
     pub encoding: Option<RecordSpec>,
+    /// The UUID of the job's source; `None` if the job is new, or began before format 8.
+    pub source: Option<String>,
     /// The GTID of the last statement at which `on_ddl` paused the job, and the number of restarts at that time.
     pub paused: Option<(String, u64)>,
 }
@@ -26,6 +31,8 @@ pub(crate) struct TopicId(pub [u64; 2]);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicState {
     pub id: TopicId,
+    /// The number of partitions with which the keys were placed; `None` before format 8.
+    pub partitions: Option<u32>,
     /// Whether the topic had records before the job's first, and no operator has declared them to be the job's, or whether another
     /// job has written the rows outside a table's filter.
     pub has_foreign_records: bool,
@@ -116,9 +123,32 @@ impl Ledger {
             .retain(|table| !table.is_stale || !sink.lists_missing_deletes(&table.owner.topic));
     }
 
+    /// Takes the ledger of a purged job over, for a new job that reads from `source`.
+    pub(crate) fn succeed(&mut self, source: &str) {
+        // `Before::after_start` returns those that concern the new job.
+        self.removed.clear();
+        if self.source.replace(source.to_owned()).is_some_and(|former| former != source) {
+            for topic in self.topics.values_mut() {
+                topic.has_foreign_records = true;
+            }
+        }
+    }
+
+    /// Records that the job has skipped a statement that would have deleted the topic's keys.
+    pub(crate) fn keep_rows(&mut self, topic: &str) {
+        if let Some(topic) = self.topics.get_mut(topic) {
+            topic.keeps_rows = true;
+        }
+    }
+
+    /// Returns the first removed tables whose keys are being deleted.
+    pub(crate) fn pending_removals(&self) -> Vec<String> {
+        let pending = self.removed.iter().filter(|table| !table.is_stale);
+        pending.map(|table| table.owner.table.to_string()).take(LISTED_MAX).collect()
+    }
+
     /// Returns the topics that status lists as lacking deletes.
     pub(crate) fn exceptions(&self, sink: &KafkaSink) -> Vec<String> {
-        const LISTED_MAX: usize = 100;
         if sink.lists_missing_deletes("*") {
             return vec!["*".to_owned()];
         }

@@ -12,6 +12,7 @@ use peer_replication::stream::{
     BinlogPosition, Catalog, CopyRow, Fingerprint, Position, Progress, TransactionId, TransactionSet,
 };
 use peer_schema::sql::name::{TableName, quoted};
+use peer_schema::table::TableSchema;
 use peer_upgrade::Unreadable;
 use peer_upgrade::meta_topic::upgrade_record;
 use serde::de::DeserializeOwned;
@@ -29,12 +30,19 @@ const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
 const REMOVED: &str = "removed";
 const ENCODING: &str = "encoding";
+const SOURCE: &str = "source";
 const PAUSED: &str = "paused";
 const TOPIC_PREFIX: &str = "topic/";
+const TABLE_PREFIX: &str = "table/";
+/// The number of removed tables in one record, which keeps it far below a megabyte.
+const REMOVED_PER_RECORD: usize = 500;
 
 /// A purged job leaves its records behind, and so what it knows about them.
 fn survives_purge(key: &str) -> bool {
-    key == FENCE || key == ENCODING || key.starts_with(TOPIC_PREFIX)
+    [FENCE, ENCODING, SOURCE].contains(&key)
+        || [TOPIC_PREFIX, TABLE_PREFIX, REMOVED]
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
 }
 
 /// A record to write: its key, and its value or `None` for a tombstone.
@@ -166,10 +174,16 @@ impl MetaContent {
         };
         Ok(Ledger {
             topics: self.0.keys().filter_map(topic).collect::<Result<_, _>>()?,
-            removed: self.optional(REMOVED)?.unwrap_or_default(),
+            removed: self.values::<Vec<_>>(REMOVED)?.concat(),
             encoding: self.optional(ENCODING)?,
+            source: self.optional(SOURCE)?,
             paused: self.optional(PAUSED)?,
         })
+    }
+
+    /// Returns all table definitions. Until a new job has begun, these are its purged predecessor's.
+    pub(crate) fn stored_tables(&self) -> Result<Vec<TableSchema>, CorruptMeta> {
+        self.values(TABLE_PREFIX)
     }
 
     /// Returns tombstones for every key that does not survive a purge.
@@ -195,8 +209,8 @@ impl MetaContent {
             scope: progress.scope.clone(),
             catalog: progress.catalog.clone(),
         };
-        let mut records: BTreeMap<_, _> = self.tombstones().into_iter().collect();
-        records.remove(PROGRESS);
+        let replaced = self.0.keys().filter(|key| *key != FENCE && *key != PROGRESS);
+        let mut records: BTreeMap<_, _> = replaced.map(|key| (key.clone(), None)).collect();
         records.extend([record(TABLES, &names), record(PARTITIONS, partitions)]);
         records.extend(
             ledger
@@ -204,8 +218,10 @@ impl MetaContent {
                 .iter()
                 .map(|(name, state)| record(&format!("{TOPIC_PREFIX}{name}"), state)),
         );
-        records.extend((!ledger.removed.is_empty()).then(|| record(REMOVED, &ledger.removed)));
+        let removed = ledger.removed.chunks(REMOVED_PER_RECORD).enumerate();
+        records.extend(removed.map(|(number, tables)| record(&format!("{REMOVED}/{number}"), &tables)));
         records.extend(ledger.encoding.iter().map(|encoding| record(ENCODING, encoding)));
+        records.extend(ledger.source.iter().map(|source| record(SOURCE, source)));
         records.extend(ledger.paused.iter().map(|paused| record(PAUSED, paused)));
         records.extend(
             progress
@@ -228,6 +244,12 @@ impl MetaContent {
                 None => self.0.remove(&key),
             };
         }
+    }
+
+    /// Returns the values of all keys with this prefix.
+    fn values<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<T>, CorruptMeta> {
+        let keys = self.0.keys().filter(|key| key.starts_with(prefix));
+        keys.map(|key| self.value(key)).collect()
     }
 
     fn optional<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, CorruptMeta> {
@@ -286,10 +308,10 @@ fn key_of(kind: &str, name: &TableName) -> String {
 
 #[cfg(test)]
 mod tests {
-    use peer_schema::table::TableSchema;
-
     use super::*;
+    use crate::format::row_owner::RowOwner;
     use crate::state::fence::tests::first;
+    use crate::state::ledger::{RemovedTable, RuleFacts};
 
     fn written() -> (MetaContent, Progress) {
         let names = [TableName::new("a.b", "c"), TableName::new("a", "b.c")];
@@ -316,6 +338,44 @@ mod tests {
         let records = content.table_records(&progress, &BTreeMap::new(), &Ledger::default());
         let keys: Vec<_> = records.iter().map(|(key, value)| (key.as_str(), value.is_some())).collect();
         assert_eq!(keys, [("table/`a.b`.`c`", false), ("tables", true)]);
+    }
+
+    #[test]
+    fn purge_leaves_the_definitions_until_a_new_job_begins() {
+        let (mut content, progress) = written();
+        content.apply(content.tombstones());
+        assert!(content.progress().unwrap().0.is_fresh());
+        assert_eq!(content.stored_tables().unwrap().len(), progress.tables.len());
+        content.apply(content.table_records(&Progress::default(), &BTreeMap::new(), &Ledger::default()));
+        assert_eq!(content.stored_tables().unwrap(), []);
+    }
+
+    #[test]
+    fn dropped_schema_of_many_tables_fits_in_the_meta_topic() {
+        let removed = |number: usize| RemovedTable {
+            owner: RowOwner {
+                topic: format!("orders.tenants.table_{number}"),
+                table: TableName::new("tenants", format!("table_{number}")),
+                origin: Vec::new(),
+                commit_times: Vec::new(),
+            },
+            rule: RuleFacts::default(),
+            key: Some("0123456789abcdef".into()),
+            is_requested: false,
+            is_stale: false,
+        };
+        let ledger = Ledger {
+            removed: (0..10_000).map(removed).collect(),
+            ..Ledger::default()
+        };
+        let (mut content, progress) = written();
+        content.apply(content.table_records(&progress, &BTreeMap::new(), &ledger));
+        assert!(content.0.values().all(|value| value.len() < 1_000_000));
+        assert_eq!(content.ledger().unwrap().removed.len(), 10_000);
+        // Format 7 has all of them in one record.
+        content.apply(content.table_records(&progress, &BTreeMap::new(), &Ledger::default()));
+        content.apply(vec![record(REMOVED, &[removed(0)])]);
+        assert_eq!(content.ledger().unwrap().removed, [removed(0)]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! This module does no I/O. `format` defines the record formats.
 
+pub(crate) mod event_plan;
 pub(crate) mod fence;
 pub(crate) mod hanging;
 pub(crate) mod ledger;
@@ -9,6 +10,7 @@ pub(crate) mod meta;
 pub(crate) mod row_effect;
 pub(crate) mod schedule;
 pub(crate) mod split;
+pub(crate) mod stale;
 pub(crate) mod table_changes;
 pub(crate) mod writers;
 

@@ -1,6 +1,6 @@
 //! Decides how a topic catches up with a table whose rows have changed without records (docs/algorithms/reconciliation.md).
 //!
-//! `table_changes` finds the changes, and `applier::tables` commits the result together with the event.
+//! `table_changes` finds the changes, and `event_plan` combines the decisions for all tables of an event.
 
 use peer_replication::stream::{CopyRow, ExistingRowsAction, RowEffect, TopicRepair};
 use peer_schema::sql::name::TableName;

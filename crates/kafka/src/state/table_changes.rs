@@ -1,10 +1,11 @@
 //! Computes a Kafka job's progress after a schema change, a change of scope or a change of the encoding, and finds the tables
 //! whose topics then differ from them.
 //!
-//! Used by `applier::tables`. `schedule` decides what is done about each table.
+//! Used by `applier::tables`. `event_plan` decides what is done about them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
 use peer_replication::ddl::DdlOutcome;
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::kafka::RecordSpec;
@@ -19,7 +20,7 @@ use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::form::TableForm;
 use crate::format::row_owner::RowOwner;
-use crate::state::ledger::{RemovedTable, RuleFacts};
+use crate::state::ledger::{Ledger, RemovedTable, RuleFacts};
 use crate::state::row_effect;
 use crate::state::schedule::{ChangeCause, UnloggedChange};
 
@@ -28,6 +29,31 @@ pub(crate) struct EventOutcome {
     pub progress: Progress,
     pub changed: Vec<UnloggedChange>,
     pub removed: Vec<RemovedTable>,
+}
+
+impl EventOutcome {
+    /// Returns the topics of the changed and the removed tables.
+    pub(crate) fn topics(&self, records: &RecordSpec) -> Vec<String> {
+        let names: BTreeSet<_> = self.changed.iter().map(|change| &change.table).collect();
+        let changed = self.progress.tables.iter().filter(|table| names.contains(&table.name));
+        let changed = changed.map(|table| RowOwner::new(records, table).topic);
+        let removed = self.removed.iter().map(|table| table.owner.topic.clone());
+        changed.chain(removed).unique().collect()
+    }
+
+    /// Leaves the keys of the removed tables in their topics.
+    pub(crate) fn keep_removed_rows(&mut self, ledger: &mut Ledger) {
+        for table in self.removed.drain(..) {
+            ledger.keep_rows(&table.owner.topic);
+        }
+    }
+}
+
+/// What a purged job has left in the meta topic.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Predecessor<'a> {
+    pub tables: &'a [TableSchema],
+    pub records: &'a RecordSpec,
 }
 
 /// The state from which the changes begin.
@@ -123,22 +149,74 @@ impl Before<'_> {
         }
     }
 
-    /// Returns the changes for a new job with this progress. `recorded` are the options of a purged predecessor.
-    pub(crate) fn after_start(self, progress: Progress, recorded: Option<&RecordSpec>) -> EventOutcome {
-        let effect = |table: &TableSchema| {
-            let key = |records| Encoder::form_of(records, table).ok().and_then(|form| form.key);
-            let is_rekeyed = recorded.is_some_and(|recorded| recorded != self.records && key(recorded) != key(self.records));
-            if is_rekeyed { RowEffect::Keys } else { RowEffect::Rows }
-        };
+    /// Returns the changes for a new job with this progress. `is_selected` says whether its rules match a source table.
+    ///
+    /// If the predecessor's records of a selected table belong to none of the new job's tables, that table is stale. Its keys are not
+    /// deleted unasked, because the new job may have another source.
+    pub(crate) fn after_start(
+        self,
+        progress: Progress,
+        predecessor: Predecessor<'_>,
+        is_selected: impl Fn(&TableName) -> bool,
+    ) -> EventOutcome {
+        let former: BTreeMap<_, _> = predecessor.tables.iter().map(|table| (&table.name, table)).collect();
         let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
-        let joined = progress.tables.iter().filter(|table| copied.contains(&table.name));
+        let changed = progress.tables.iter().filter_map(|table| {
+            let change = self.succession(table, former.get(&table.name).copied(), predecessor.records);
+            if copied.contains(&table.name) {
+                return Some(change);
+            }
+            let is_outdated = change.effect == RowEffect::Keys || change.fault.is_some() || self.removed_rows(table).is_some();
+            is_outdated.then_some(UnloggedChange {
+                cause: ChangeCause::Updated,
+                ..change
+            })
+        });
+        let owners: Vec<_> = progress
+            .tables
+            .iter()
+            .map(|table| RowOwner::new(self.records, table))
+            .collect();
+        let recorded = Before {
+            records: predecessor.records,
+            ..self
+        };
+        let selected = predecessor.tables.iter().filter(|table| is_selected(&table.name));
+        let is_left_behind = |table: &RemovedTable| {
+            table.owner.topic == self.records.topic.render(&self.records.topic_prefix, &table.owner.table)
+                && !owners.iter().any(|owner| owner.has_same_rows(&table.owner))
+        };
+        let removed = selected
+            .map(|table| recorded.removal(table))
+            .chain(self.removed.iter().cloned());
+        let stale = |table| RemovedTable {
+            is_requested: false,
+            is_stale: true,
+            ..table
+        };
         EventOutcome {
-            changed: joined
-                .map(|table| self.change(table, None, None, ChangeCause::Joined, effect(table)))
-                .collect(),
-            removed: Vec::new(),
+            changed: changed.collect(),
+            removed: removed.filter(is_left_behind).map(stale).collect(),
             progress,
         }
+    }
+
+    /// Returns the change for a new job's table, which a predecessor may have published as `former` with the options `recorded`.
+    fn succession(self, table: &TableSchema, former: Option<&TableSchema>, recorded: &RecordSpec) -> UnloggedChange {
+        let owner = RowOwner::new(self.records, table);
+        let has_same_rows = |old: &&TableSchema| RowOwner::new(recorded, old).has_same_rows(&owner);
+        let former = former.filter(has_same_rows);
+        let mut change = self.change(table, former, None, ChangeCause::Joined, RowEffect::Rows);
+        // Without a stored definition, the options may still have changed.
+        if let Some(published) = former.or(Some(table)).filter(has_same_rows)
+            && let (Ok(old), Some(new)) = (Encoder::form_of(recorded, published), self.form(table))
+            && !old.has_same_places(&new)
+        {
+            change.effect = RowEffect::Keys;
+            change.had_key = old.key.is_some();
+            change.fault = moved_keys(&old, &new, table).or(change.fault);
+        }
+        change
     }
 
     /// Returns the changes for a job whose topics were written with the options `recorded`.
@@ -155,8 +233,7 @@ impl Before<'_> {
                 .zip(&new.columns)
                 .filter(|(old, new)| old != new)
                 .peekable();
-            let is_moved = old.partition_columns != new.partition_columns;
-            let effect = if old.key != new.key || is_moved {
+            let effect = if !old.has_same_places(&new) {
                 RowEffect::Keys
             } else if different.peek().is_none() {
                 return None;
@@ -172,9 +249,7 @@ impl Before<'_> {
                 earlier: copy_of(self.progress, &table.name).cloned(),
                 has_key: new.key.is_some(),
                 had_key: old.key.is_some(),
-                fault: (is_moved && old.key == new.key).then(|| FormatError::MovedKeys {
-                    table: table.target_name().clone(),
-                }),
+                fault: moved_keys(&old, &new, table),
             })
         };
         EventOutcome {
@@ -345,6 +420,14 @@ impl Before<'_> {
     fn form(self, table: &TableSchema) -> Option<TableForm> {
         Encoder::form_of(self.records, table).ok()
     }
+}
+
+/// Returns the fault if rows keep their record keys, but not their partitions. Consumers may then see a row's delete last.
+fn moved_keys(old: &TableForm, new: &TableForm, table: &TableSchema) -> Option<FormatError> {
+    (old.key.is_some() && old.key == new.key && !old.has_same_places(new)).then(|| FormatError::MovedKeys {
+        table: table.target_name().clone(),
+        is_updatable: old.partition_columns != new.partition_columns,
+    })
 }
 
 /// Returns the definitions of each affected table before and after a schema change, in the form that consumers see.

@@ -42,7 +42,7 @@ choice! {
         LossyValues = "lossy-values",
         /// Different rows can have the same Kafka record key.
         SharedKeys = "shared-keys",
-        /// Partitions were added to a topic, so the records of one key can be in two partitions.
+        /// The records of one Kafka key can be in two partitions, as after partitions were added.
         MovedKeys = "moved-keys",
     }
 }

@@ -198,6 +198,9 @@ pub struct SinkDetails {
     /// there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_deletes: Vec<String>,
+    /// The first dropped or renamed tables whose keys are being deleted from their topics; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_tables: Vec<String>,
     /// The result of the continuous comparison; absent if the job has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<ContinuousReport>,
