@@ -9,4 +9,5 @@ mod ownership;
 mod reconciliation;
 mod records;
 mod schema_changes;
+mod succession;
 mod values;

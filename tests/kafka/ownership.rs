@@ -3,9 +3,8 @@
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::servers;
 
-fn with_shards(name: &str, rule: &'static str) -> TestCluster {
+pub(super) fn with_shards(name: &str, rule: &'static str) -> TestCluster {
     let mut cluster = TestCluster::builder(name).kafka(Broker::shared()).build();
     cluster.on_source(&[
         "CREATE TABLE {}.u LIKE {}.t",
@@ -184,84 +183,4 @@ fn filtered_job_does_not_hide_that_it_cannot_delete_earlier_keys() {
         !output.status.success() && String::from_utf8_lossy(&output.stdout).contains("further keys"),
         "{output:?}"
     );
-}
-
-#[test]
-#[ignore = "needs Kafka"]
-fn p24_table_that_was_dropped_after_a_purge_is_stale() {
-    let cluster = with_shards("vanished", "");
-    cluster.start_kafka_job("");
-    cluster.try_cli(&["purge", "{}", "--yes", "--target"]).unwrap();
-    cluster.on_source(&["DROP TABLE {}.u"]);
-    cluster.start_kafka_job("");
-    assert_eq!(cluster.status()["caught_up"], false);
-    assert!(cluster.try_cli(&["verify", "{}"]).is_err());
-    let fix = PrintedFix::await_for(&cluster, "PEER1514");
-    assert_eq!(cluster.consumed_column("u", "id"), ["2"]);
-    fix.recover(&cluster);
-    assert_eq!(cluster.consumed("u"), []);
-    assert_eq!(cluster.job_command("verify")["verdict"], "equal");
-}
-
-#[test]
-#[ignore = "needs Kafka"]
-fn table_that_is_created_over_earlier_records_is_reconciled() {
-    let cluster = with_shards("created", "");
-    cluster.start_kafka_job("");
-    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
-    cluster.on_source(&["DROP TABLE {}.u"]);
-    cluster.start_kafka_job("");
-    cluster.await_status("the table is stale", |status| status["problem"]["code"] == "PEER1514");
-    cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
-    cluster.await_status("the table is no longer stale", |status| status["caught_up"] == true);
-    cluster.assert_topic_equal("u");
-}
-
-#[test]
-#[ignore = "needs Kafka"]
-fn p15_successor_with_another_source_deletes_keys_only_on_request() {
-    let mut cluster = with_shards("othersource", "table = 't'");
-    cluster.start_kafka_job("");
-    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
-    cluster.source = servers::start_series("8.0", "kafka-successor", &[]);
-    cluster.on_source(&[
-        "CREATE DATABASE {}",
-        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(200))",
-        "INSERT INTO {}.t VALUES (5, 'other')",
-    ]);
-    cluster.start_kafka_job("");
-    let fix = PrintedFix::await_for(&cluster, "PEER1514");
-    assert_eq!(cluster.consumed_column("t", "id"), ["1", "5"]);
-    fix.recover(&cluster);
-    cluster.assert_topic_equal("t");
-}
-
-#[test]
-#[ignore = "needs Kafka"]
-fn p24_purge_does_not_hide_added_partitions() {
-    let cluster = with_shards("purgeparts", "table = 't'");
-    cluster.start_kafka_job("");
-    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
-    let topic = cluster.expand("{}.{}.t");
-    cluster
-        .broker()
-        .script("tool", &["topics", "--alter", "--topic", &topic, "--partitions", "4"]);
-    cluster.cli(&["submit", &cluster.kafka_job_file("")]);
-    PrintedFix::await_for(&cluster, "PEER1506")
-        .edit("moved-keys", cluster.accepting_job_file("'moved-keys'", ""))
-        .recover(&cluster);
-    cluster.assert_topic_equal("t");
-}
-
-#[test]
-#[ignore = "needs Kafka"]
-fn p24_topic_that_a_successor_abandons_is_stale() {
-    let mut cluster = with_shards("abandoned", "table = 't'");
-    cluster.start_kafka_job("");
-    cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
-    cluster.job.table_rule = "table = 't'\nto.table = 'v'";
-    cluster.start_kafka_job("");
-    PrintedFix::await_for(&cluster, "PEER1514").recover(&cluster);
-    assert_eq!(cluster.consumed("t"), []);
-    assert_eq!(cluster.consumed_column("v", "id"), ["1"]);
 }

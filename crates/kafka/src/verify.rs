@@ -95,7 +95,10 @@ impl JobTopics {
             return Err(ClientError::Denied(problem.into()).into());
         }
         let extents = self.client.extents(topic).await?;
-        let keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?.tracking_partitions();
+        let mut keys = FoldedKeys::new(records.format, vec![(owner.clone(), u64::MAX)], spill)?;
+        if extents.values().any(|partitions| partitions.len() > 1) {
+            keys = keys.tracking_partitions();
+        }
         let fold = TopicFold::new(Some(self.client.clone()), keys, extents);
         fold.load().await?;
         let extents = self.client.extents(topic).await?;
@@ -252,6 +255,9 @@ impl TopicRows {
     pub fn omission(&self, accepted: &[Risk]) -> Option<&'static str> {
         if self.has_expired_records {
             return Some("records have expired, so consumers may have keys that the topic no longer shows");
+        }
+        if self.fold.keys().has_other_format(0) {
+            return Some("the topic also has rows of the table in another format");
         }
         if self.fold.keys().has_scattered_keys() && !accepted.contains(&Risk::MovedKeys) {
             return Some(

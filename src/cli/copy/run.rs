@@ -11,6 +11,7 @@ use peer_mysql::connector::Database;
 use peer_mysql::sink::tables::triggers::Trigger;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_mysql::source::session;
+use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_replication::job::advice::{Situation, advise};
@@ -468,6 +469,12 @@ impl<'a> CopyRun<'a> {
             }
             status.name.clone_from(&self.ends.subject);
             let is_running = status.state != JobPhase::Done;
+            if let Some(stale) = status
+                .problem
+                .take_if(|problem| problem.code == Some(ErrorCode::KafkaStaleTable))
+            {
+                return Err(CommandError::failed(stale_topics_failure(stale.detail)));
+            }
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
                 return Err(CommandError::failed(watch::stall_faults(&status)));
             }
@@ -503,6 +510,12 @@ impl<'a> CopyRun<'a> {
             UrlKind::Mysql | UrlKind::Kafka => self.progress.suspend(|| terminal::print_line(&text)),
         }
     }
+}
+
+/// A stale topic waits for `peer resync`, which a copy does not have.
+fn stale_topics_failure(detail: Redactable) -> Diagnostic {
+    let fix = Action::manual("copy to another topic prefix").note("To repair these topics, submit a job, and run `peer resync`.");
+    Diagnostic::new(ErrorCode::CopyFailed, "the topics differ from the source", detail, "", fix)
 }
 
 /// Replaces the errors of the cluster commands that a copy runs internally, because their fixes need a cluster.

@@ -32,6 +32,7 @@ use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
 use crate::round::{Round, RoundEvent};
 use crate::state::split::ChangeCounts;
+use crate::state::stale::stale_tables;
 
 /// Minimum interval between the starts of two commits, unless the group is full. It limits the load on the brokers (a guess).
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
@@ -163,8 +164,9 @@ impl<'a> KafkaApplier<'a> {
             if self.is_outdated {
                 break StreamEnd::SchemaChanged;
             }
-            if self.job.ends_with_copy(self.owner.progress()) && self.owner.progress().is_copied() {
-                return Ok(None);
+            let (progress, ledger) = (self.owner.progress(), self.owner.ledger());
+            if self.job.ends_with_copy(progress) && progress.is_copied() && ledger.pending_removals().is_empty() {
+                return stale_tables(progress, ledger).map_or(Ok(None), |stale| Err(stale.into()));
             }
             let is_waiting = self.group.transactions > 0 && self.unfinished.is_none();
             tokio::select! {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use itertools::Itertools;
+use peer_replication::job::Risk;
 use peer_replication::stream::{Chunk, CopyRow, Progress, RowEffect, TopicRepair};
 use tracing::{info, warn};
 
@@ -15,6 +16,7 @@ use crate::client::partition_reader::TopicExtent;
 use crate::error::KafkaError;
 use crate::fold::{FoldState, FoundRow, RowMatch};
 use crate::format::encoder::Encoder;
+use crate::format::error::FormatError;
 use crate::format::record::{ChunkPosition, RecordSource};
 use crate::format::row_owner::RowOwner;
 use crate::format::stored::{self, Deletion, RecordContent, deletion};
@@ -91,14 +93,16 @@ impl Reconciler<'_, '_> {
                 let mut keys = fold.keys();
                 let hashed = keys.hasher().record(&member.owner, &record);
                 let found = hashed.map_or(Ok(RowMatch::Missing), |(id, digest)| keys.compare(id, digest))?;
+                let held_in = hashed.map(|(id, _)| keys.partition(id)).transpose()?.flatten();
+                let other_partition = held_in.filter(|old| *old != self.applier.publisher.partition_of(&record));
+                if other_partition.is_some() && !self.applier.job.spec.accepts(Risk::MovedKeys) {
+                    let topic = member.owner.topic.clone();
+                    return Err(FormatError::MisplacedKeys { topic }.diagnostic(self.applier.sink).into());
+                }
                 if !member.publishes(found) {
                     continue;
                 }
-                if let Some((id, _)) = hashed.filter(|_| member.vacates_partitions())
-                    && let Some(old) = keys
-                        .partition(id)?
-                        .filter(|old| *old != self.applier.publisher.partition_of(&record))
-                {
+                if let Some(old) = other_partition.filter(|_| member.vacates_partitions()) {
                     vacated.push((old, record.clone()));
                 }
                 self.applier.publisher.queued().push(record);
@@ -251,6 +255,15 @@ impl Reconciler<'_, '_> {
             .filter(|member| member.state == RoundMemberState::Open)
             .collect_vec();
         self.readable_extents(open.iter().copied()).await?;
+        let ledger = self.applier.owner.ledger();
+        for (index, member) in round.members.iter().enumerate() {
+            if member.state == RoundMemberState::Open
+                && round.fold.keys().has_other_format(index)
+                && !ledger.accepts_missing_deletes(self.applier.sink, &member.owner.topic)
+            {
+                return Err(DeleteObstacle::OtherFormat.diagnostic(&member.owner).into());
+            }
+        }
         let given_up = given_up(round);
         if !given_up.is_empty() {
             self.release(|index, _| given_up.contains(&index).then_some(Outcome::Stale))

@@ -31,7 +31,7 @@ use crate::state::event_plan::{EventFacts, EventPlan};
 use crate::state::ledger::{Ledger, RuleFacts, SurplusKeys, TopicState};
 use crate::state::schedule::{ChangeCause, Treatment};
 use crate::state::stale::stale_tables;
-use crate::state::table_changes::{Before, EventOutcome, Predecessor, affected_tables, table_of};
+use crate::state::table_changes::{Before, EventOutcome, affected_tables, table_of};
 use crate::state::writers::TopicWriters;
 use crate::topics::{WrittenTopic, WrittenTopics};
 
@@ -67,22 +67,16 @@ impl KafkaApplier<'_> {
         first.scope = Some(Box::new(self.job.spec.scope()));
         self.open_publisher(&first.tables, &WrittenTopics::new(), &self.job.spec.accept)
             .await?;
-        self.check_inherited_topics().await?;
-        let predecessor = Predecessor {
-            tables: &self.owner.stored_tables()?,
-            records: self.owner.ledger().encoding.as_ref().unwrap_or(&self.sink.records),
-        };
-        let wanted = self.job.spec.scope().selector();
-        let mut changes = self
-            .before()
-            .after_start(first, predecessor, |name| wanted.choice(name).is_some());
+        let former = self.owner.stored_tables()?;
         let mut ledger = self.owner.ledger().clone();
-        ledger.succeed(&changes.progress.source_uuid);
+        ledger.succeed(&former, self.sink.records.clone(), &first);
         let mut ledger = self.with_topics(ledger, |_| false).await?;
-        if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
-            changes.keep_removed_rows(&mut ledger);
-        }
-        ledger.encoding = Some(self.sink.records.clone());
+        let before = Before {
+            ledger: &ledger,
+            ..self.before()
+        };
+        let mut changes = before.after_start(first, &former);
+        self.wake_dormant(&mut changes, &mut ledger);
         // Only `peer resync` restarts a job that has lost its meta topic, and that command declares the records to be the job's.
         if !self.job.spec.resyncs.is_empty() {
             self.require_known_encoding(&changes.progress.tables, &ledger)?;
@@ -131,6 +125,9 @@ impl KafkaApplier<'_> {
             .with_topics(self.owner.ledger().clone(), |topic| written.contains_key(topic))
             .await?;
         self.confirm_topics(&mut ledger, &changes.progress, is_requested);
+        let has_left = |table: &&TableSchema| change.leaving.contains(&table.name) && !change.abandons(&table.name);
+        ledger.make_dormant(&self.sink.records, self.owner.progress().tables.iter().filter(has_left));
+        self.wake_dormant(&mut changes, &mut ledger);
         if self
             .owner
             .progress()
@@ -138,12 +135,7 @@ impl KafkaApplier<'_> {
             .as_ref()
             .is_some_and(|scope| scope.open_request(&change.scope).is_some())
         {
-            for table in ledger.removed.iter_mut().chain(&mut changes.removed) {
-                (table.is_requested, table.is_stale) = (true, false);
-            }
-        }
-        if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
-            changes.keep_removed_rows(&mut ledger);
+            ledger.confirm_removals(&mut changes.removed);
         }
         let planned = self.plan(changes, ledger).await?;
         let before = self.owner.progress();
@@ -316,25 +308,15 @@ impl KafkaApplier<'_> {
         meter.set_tables(&progress.tables, |_| TableKind::Topic);
     }
 
-    /// Fails if a purged job's topic has gained partitions. Unlike a running job, a new one may use a topic that was replaced.
-    async fn check_inherited_topics(&self) -> Result<(), KafkaError> {
-        let Some(client) = self.client.filter(|_| !self.job.spec.accepts(Risk::MovedKeys)) else {
-            return Ok(());
-        };
-        let mut inherited = WrittenTopics::new();
-        for (name, (id, _)) in self.publisher.identities() {
-            if let Some(topic) = self.owner.ledger().topics.get(name).filter(|topic| topic.id == *id) {
-                let partitions = topic.partitions;
-                inherited.insert(
-                    name.clone(),
-                    WrittenTopic {
-                        id: Some(*id),
-                        partitions,
-                    },
-                );
-            }
+    /// Adds the dormant tables that the job's new rules miss to the removed ones, and applies `on_ddl` to all of those.
+    fn wake_dormant(&self, changes: &mut EventOutcome, ledger: &mut Ledger) {
+        let wanted = changes.progress.scope.as_ref().map(|scope| scope.selector());
+        let is_selected = |name: &TableName| wanted.as_ref().is_some_and(|wanted| wanted.choice(name).is_some());
+        let missing = ledger.wake_dormant(&self.sink.records, &changes.progress.tables, is_selected);
+        changes.removed.extend(missing);
+        if self.sink.on_ddl.action(DdlKind::DropTable) == DdlAction::Skip {
+            changes.keep_removed_rows(ledger);
         }
-        self.publisher.check_topics(client, &inherited).await
     }
 
     /// Returns whether a statement is skipped.
@@ -383,7 +365,7 @@ impl KafkaApplier<'_> {
     fn before(&self) -> Before<'_> {
         Before {
             progress: self.owner.progress(),
-            removed: &self.owner.ledger().removed,
+            ledger: self.owner.ledger(),
             records: &self.sink.records,
         }
     }
@@ -464,6 +446,7 @@ impl KafkaApplier<'_> {
         let used = self.used_topics(unknown.collect()).await?;
         for (name, (id, _)) in new {
             ledger.removed.retain(|table| table.owner.topic != *name);
+            ledger.dormant.retain(|table| table.rows.owner.topic != *name);
             let state = TopicState {
                 id: *id,
                 has_foreign_records: used.contains(name),
@@ -471,9 +454,6 @@ impl KafkaApplier<'_> {
                 ..ledger.topic(name)
             };
             ledger.topics.insert(name.clone(), state);
-        }
-        for (name, (_, partitions)) in self.publisher.identities() {
-            ledger.topics.entry(name.clone()).or_default().partitions = Some(*partitions);
         }
         ledger.record_acceptances(self.sink);
         Ok(ledger)

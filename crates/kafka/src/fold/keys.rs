@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use peer_flow::disk::{SpillFolder, SpillTable, VALUE_BYTES};
 use peer_replication::job::kafka::RecordFormat;
 use peer_schema::sql::name::TableName;
+use strum::VariantArray;
 
 use crate::client::partition_reader::FetchedRecord;
 use crate::error::KafkaError;
@@ -123,6 +124,7 @@ struct Owner {
     counts: [u64; STATES.len()],
     keys_max: u64,
     is_abandoned: bool,
+    has_other_format: bool,
 }
 
 #[derive(Debug)]
@@ -149,6 +151,7 @@ impl FoldedKeys {
             counts: Default::default(),
             keys_max,
             is_abandoned: false,
+            has_other_format: false,
         };
         Ok(Self {
             hasher: RecordHasher {
@@ -183,6 +186,11 @@ impl FoldedKeys {
     /// Whether the owner has too many keys. The fold may then lack some.
     pub(crate) fn is_too_large(&self, owner: usize) -> bool {
         self.owners[owner].is_abandoned || self.count(owner, FoldState::Unmatched) > self.owners[owner].keys_max
+    }
+
+    /// Whether the topic has rows of the owner's table that the fold cannot read.
+    pub(crate) fn has_other_format(&self, owner: usize) -> bool {
+        self.owners[owner].has_other_format
     }
 
     /// Whether a key had a row in one partition and a record in another, so that its fold depends on the order of reading.
@@ -241,7 +249,11 @@ impl FoldedKeys {
         is_fresh: bool,
     ) -> Result<(), KafkaError> {
         for record in records {
-            for change in stored::read(self.hasher.format, record.key.as_deref(), record.value.as_deref()) {
+            let changes = stored::read(self.hasher.format, record.key.as_deref(), record.value.as_deref());
+            if changes.iter().all(|change| matches!(change.content, RecordContent::Other)) {
+                self.note_other_format(topic, record);
+            }
+            for change in changes {
                 let row = self.owned_row(topic, record, &change);
                 let (owner, digest) = row.unwrap_or_default();
                 let new = Entry {
@@ -300,6 +312,25 @@ impl FoldedKeys {
             }
         }
         Ok(found)
+    }
+
+    /// Marks the owners of whose table the record has a row. The job's own format must have found none.
+    fn note_other_format(&mut self, topic: &str, record: &FetchedRecord) {
+        let read = |format: &RecordFormat| stored::read(*format, record.key.as_deref(), record.value.as_deref());
+        for change in RecordFormat::VARIANTS.iter().flat_map(read) {
+            let RecordContent::Row { table, .. } = change.content else {
+                continue;
+            };
+            for owner in self
+                .index
+                .get(topic)
+                .and_then(|tables| tables.get(&table))
+                .into_iter()
+                .flatten()
+            {
+                self.owners[*owner].has_other_format = true;
+            }
+        }
     }
 
     fn fold_entry(&mut self, id: KeyId, new: Entry, is_fresh: bool) -> Result<(), KafkaError> {

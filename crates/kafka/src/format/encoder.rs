@@ -21,7 +21,7 @@ use crate::format::loss::Loss;
 use crate::format::maxwell::MaxwellEnvelope;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::format::row_writer::RowRecordWriter;
-use crate::format::table::{PartitionRule, RawValues, RecordTable};
+use crate::format::table::{RawValues, RecordTable};
 use crate::format::topic_list::TopicList;
 use crate::format::transaction::TransactionEvents;
 
@@ -119,7 +119,6 @@ impl Encoder {
                 .skip(table.key().len())
                 .map(|at| columns[at].name.clone())
                 .collect(),
-            has_one_partition: matches!(table.partition_rule(), PartitionRule::Table),
             columns,
         }
     }

@@ -70,12 +70,12 @@ pub enum FormatError {
         "tables {other} and {table} share a topic, and their record keys do not name the table, so their rows can have the same key"
     )]
     KeyWithoutTable { table: TableName, other: TableName },
-    #[error("the partitioning of table {table} has changed, so the records of one key would be in two partitions")]
-    MovedKeys {
-        table: TableName,
-        /// Whether an update of the job can restore the setting.
-        is_updatable: bool,
-    },
+    #[error("`partition_columns` of table {table} has changed, so the records of one key would be in two partitions")]
+    MovedKeys { table: TableName },
+    #[error(
+        "topic `{topic}` has rows in other partitions than the job chooses, so consumers may read their changes out of order"
+    )]
+    MisplacedKeys { topic: String },
     #[error(
         "partition column `{column}` of table {table} is not in the record key, so consumers may lose a row whose `{column}` changes"
     )]
@@ -142,12 +142,8 @@ impl FormatError {
             )),
             Self::KeyWithoutTable { .. } => Action::edit_job(format!("add \"{}\" to `accept`", Risk::SharedKeys))
                 .note("Consumers must then add `source.table` to the key. A new job can set schemas = true instead."),
-            Self::MovedKeys { is_updatable: true, .. } => {
-                Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]"))
-            }
-            Self::MovedKeys { .. } => {
-                Risk::MovedKeys.or_accept("purge the job, and submit it with the former `partition` in [sink]")
-            }
+            Self::MovedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]")),
+            Self::MisplacedKeys { .. } => Risk::MovedKeys.or_accept("purge the job, and submit it with another `topic_prefix`"),
             Self::PartitionOutsideKey { table, column, key } => {
                 let columns: Vec<&String> = key.iter().chain([column]).collect();
                 let entry = format!("{} = {}", json!(format!("{}.{}", table.schema, table.table)), json!(columns));

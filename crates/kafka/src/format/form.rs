@@ -12,18 +12,10 @@ pub(crate) struct TableForm {
     pub key_fields: Vec<String>,
     /// The columns that `partition_columns` names.
     pub partition_columns: Vec<String>,
-    /// Whether all rows go to one partition.
-    pub has_one_partition: bool,
     pub columns: Vec<ColumnForm>,
 }
 
 impl TableForm {
-    /// Whether both forms give each row the same record key and the same partition.
-    pub(crate) fn has_same_places(&self, other: &Self) -> bool {
-        (&self.key, &self.partition_columns, self.has_one_partition)
-            == (&other.key, &other.partition_columns, other.has_one_partition)
-    }
-
     pub(crate) fn column(&self, name: &str) -> Option<&ColumnForm> {
         self.columns.iter().find(|column| column.name == name)
     }

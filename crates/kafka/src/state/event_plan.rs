@@ -139,22 +139,22 @@ mod tests {
     use std::sync::LazyLock;
 
     use peer_replication::diagnostic::ErrorCode;
-    use peer_replication::job::kafka::{Partitioning, RecordSpec};
+    use peer_replication::job::kafka::RecordSpec;
     use peer_replication::stream::{CopyRow, RowEffect};
     use peer_schema::fixtures::table_of;
     use peer_schema::table::{ColumnKind, TableSchema};
     use serde_json::json;
 
     use super::*;
-    use crate::state::table_changes::{Before, Predecessor};
+    use crate::state::table_changes::Before;
 
     static SINK: LazyLock<KafkaSink> =
         LazyLock::new(|| serde_json::from_value(json!({"meta_topic": "m", "topic_prefix": "p"})).unwrap());
 
-    fn facts(accepted: &[Risk], used_topics: BTreeSet<String>) -> EventFacts<'_> {
+    fn facts(used_topics: BTreeSet<String>) -> EventFacts<'static> {
         EventFacts {
             sink: &SINK,
-            accepted,
+            accepted: &[],
             job_has_copy: true,
             written_topics: BTreeSet::new(),
             used_topics,
@@ -175,7 +175,7 @@ mod tests {
         tables: &[TableSchema],
         former: &[TableSchema],
         recorded: &RecordSpec,
-        accepted: &[Risk],
+        has_copy: bool,
     ) -> Result<EventPlan, Diagnostic> {
         let first = Progress {
             tables: tables.to_vec(),
@@ -185,18 +185,22 @@ mod tests {
                 .collect(),
             ..Progress::default()
         };
+        let mut ledger = Ledger {
+            encoding: Some(recorded.clone()),
+            ..Ledger::default()
+        };
+        ledger.succeed(former, SINK.records.clone(), &first);
         let before = Before {
             progress: &Progress::default(),
-            removed: &[],
+            ledger: &ledger,
             records: &SINK.records,
         };
-        let predecessor = Predecessor {
-            tables: former,
-            records: recorded,
-        };
-        let outcome = before.after_start(first, predecessor, |name| name.table != "unselected");
+        let mut outcome = before.after_start(first, former);
+        outcome.removed = ledger.wake_dormant(&SINK.records, tables, |name| name.table != "unselected");
         let used = former.iter().map(|table| RowOwner::new(recorded, table).topic);
-        facts(accepted, used.collect()).plan(outcome, Ledger::default(), |_| false)
+        let mut facts = facts(used.collect());
+        facts.job_has_copy = has_copy;
+        facts.plan(outcome, ledger, |_| false)
     }
 
     fn effects(plan: &EventPlan) -> Vec<Option<RowEffect>> {
@@ -207,7 +211,7 @@ mod tests {
     #[test]
     fn new_job_reconciles_only_the_topics_that_have_records() {
         let tables = [table("same", 1), table("rekeyed", 2), table("new", 1)];
-        let plan = start(&tables, &[table("same", 1), table("rekeyed", 1)], &RecordSpec::new("p"), &[]).unwrap();
+        let plan = start(&tables, &[table("same", 1), table("rekeyed", 1)], &RecordSpec::new("p"), true).unwrap();
         assert_eq!(effects(&plan), [Some(RowEffect::Rows), Some(RowEffect::Keys), None]);
         assert_eq!(plan.ledger.removed, []);
     }
@@ -215,7 +219,7 @@ mod tests {
     #[test]
     fn table_that_vanished_after_a_purge_is_stale_if_the_new_job_would_publish_it() {
         let former = [table("dropped", 1), table("unselected", 1)];
-        let removed = |prefix| start(&[], &former, &RecordSpec::new(prefix), &[]).unwrap().ledger.removed;
+        let removed = |prefix| start(&[], &former, &RecordSpec::new(prefix), true).unwrap().ledger.removed;
         let [dropped] = &removed("p")[..] else {
             panic!("{:?}", removed("p"))
         };
@@ -224,33 +228,39 @@ mod tests {
     }
 
     #[test]
-    fn successor_without_a_stored_definition_still_sees_another_key() {
-        let mut recorded = RecordSpec::new("p");
-        recorded.key_columns.insert("s.t".into(), vec!["c0".into(), "c1".into()]);
-        let first = Progress {
-            tables: vec![table("t", 1)],
-            ..Progress::default()
-        };
-        let before = Before {
-            progress: &Progress::default(),
-            removed: &[],
-            records: &RecordSpec::new("p"),
-        };
-        let predecessor = Predecessor {
-            tables: &[],
-            records: &recorded,
-        };
-        let outcome = before.after_start(first, predecessor, |_| true);
-        let mut facts = facts(&[], ["p.s.t".to_owned()].into());
-        facts.job_has_copy = false;
-        let plan = facts.plan(outcome, Ledger::default(), |_| false).unwrap();
-        assert!(plan.progress.copy[0].reconciliation.is_stale);
+    fn successor_without_a_copy_reconciles_only_what_its_predecessor_has_published() {
+        let tables = [table("same", 1), table("rekeyed", 2), table("keyless", 0), table("new", 1)];
+        let former = [table("same", 1), table("rekeyed", 1), table("keyless", 0)];
+        let plan = start(&tables, &former, &RecordSpec::new("p"), false).unwrap();
+        let marks = plan.progress.copy.iter().map(|copy| {
+            let repair = copy.reconciliation;
+            (copy.table.table.as_str(), repair.is_partial, repair.is_stale)
+        });
+        assert_eq!(marks.collect::<Vec<_>>(), [("rekeyed", true, true), ("same", true, false)]);
+    }
+
+    #[test]
+    fn table_that_the_new_job_would_not_publish_stays_dormant() {
+        let plan = start(
+            &[table("t", 1)],
+            &[table("t", 1), table("unselected", 1)],
+            &RecordSpec::new("p"),
+            true,
+        )
+        .unwrap();
+        let dormant: Vec<_> = plan
+            .ledger
+            .dormant
+            .iter()
+            .map(|table| table.rows.owner.topic.as_str())
+            .collect();
+        assert_eq!(dormant, ["p.s.unselected"]);
     }
 
     #[test]
     fn created_table_is_reconciled_unless_the_job_wrote_all_records_of_its_topic() {
         let treated = |is_written: bool, has_foreign_records| {
-            let mut facts = facts(&[], ["p.s.t".to_owned()].into());
+            let mut facts = facts(["p.s.t".to_owned()].into());
             facts.written_topics.extend(is_written.then(|| "p.s.t".to_owned()));
             let mut ledger = Ledger::default();
             ledger.topics.entry("p.s.t".into()).or_default().has_foreign_records = has_foreign_records;
@@ -278,23 +288,8 @@ mod tests {
     #[test]
     fn records_without_a_key_pause_the_successor() {
         for tables in [&[][..], &[table("t", 1)]] {
-            let refusal = start(tables, &[table("t", 0)], &RecordSpec::new("p"), &[]).unwrap_err();
+            let refusal = start(tables, &[table("t", 0)], &RecordSpec::new("p"), true).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::KafkaMissingDeletes);
         }
-    }
-
-    #[test]
-    fn successor_must_accept_that_keys_change_their_partitions() {
-        let tables = [table("t", 1)];
-        let recorded = RecordSpec {
-            partition: Partitioning::Table,
-            ..RecordSpec::new("p")
-        };
-        assert_eq!(
-            start(&tables, &tables, &recorded, &[]).unwrap_err().code,
-            ErrorCode::KafkaFormat
-        );
-        let plan = start(&tables, &tables, &recorded, &[Risk::MovedKeys]).unwrap();
-        assert_eq!(effects(&plan), [Some(RowEffect::Keys)]);
     }
 }

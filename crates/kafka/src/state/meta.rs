@@ -29,18 +29,19 @@ const PROGRESS: &str = "progress";
 const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
 const REMOVED: &str = "removed";
+const DORMANT: &str = "dormant";
 const ENCODING: &str = "encoding";
 const SOURCE: &str = "source";
 const PAUSED: &str = "paused";
 const TOPIC_PREFIX: &str = "topic/";
 const TABLE_PREFIX: &str = "table/";
-/// The number of removed tables in one record, which keeps it far below a megabyte.
-const REMOVED_PER_RECORD: usize = 500;
+/// The number of removed or dormant tables in one record, which keeps it far below a megabyte.
+const TABLES_PER_RECORD: usize = 500;
 
 /// A purged job leaves its records behind, and so what it knows about them.
 fn survives_purge(key: &str) -> bool {
     [FENCE, ENCODING, SOURCE].contains(&key)
-        || [TOPIC_PREFIX, TABLE_PREFIX, REMOVED]
+        || [TOPIC_PREFIX, TABLE_PREFIX, REMOVED, DORMANT]
             .iter()
             .any(|prefix| key.starts_with(prefix))
 }
@@ -175,6 +176,7 @@ impl MetaContent {
         Ok(Ledger {
             topics: self.0.keys().filter_map(topic).collect::<Result<_, _>>()?,
             removed: self.values::<Vec<_>>(REMOVED)?.concat(),
+            dormant: self.values::<Vec<_>>(DORMANT)?.concat(),
             encoding: self.optional(ENCODING)?,
             source: self.optional(SOURCE)?,
             paused: self.optional(PAUSED)?,
@@ -218,8 +220,8 @@ impl MetaContent {
                 .iter()
                 .map(|(name, state)| record(&format!("{TOPIC_PREFIX}{name}"), state)),
         );
-        let removed = ledger.removed.chunks(REMOVED_PER_RECORD).enumerate();
-        records.extend(removed.map(|(number, tables)| record(&format!("{REMOVED}/{number}"), &tables)));
+        records.extend(list_records(REMOVED, &ledger.removed));
+        records.extend(list_records(DORMANT, &ledger.dormant));
         records.extend(ledger.encoding.iter().map(|encoding| record(ENCODING, encoding)));
         records.extend(ledger.source.iter().map(|source| record(SOURCE, source)));
         records.extend(ledger.paused.iter().map(|paused| record(PAUSED, paused)));
@@ -288,6 +290,14 @@ pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, ep
         split: split.clone(),
     };
     record(PROGRESS, &value)
+}
+
+/// Returns the records of a list of tables, whose keys are numbered.
+fn list_records(prefix: &str, tables: &[impl Serialize]) -> Vec<MetaRecord> {
+    let parts = tables.chunks(TABLES_PER_RECORD).enumerate();
+    parts
+        .map(|(number, part)| record(&format!("{prefix}/{number}"), &part))
+        .collect()
 }
 
 fn record(key: &str, value: &impl Serialize) -> MetaRecord {

@@ -17,6 +17,7 @@ pub(crate) enum ChangeCause {
     Requested,
     /// An update of the table's rule, or of the encoding.
     Updated,
+    /// A statement, or the changes before the start of a job without a copy.
     Statement,
     /// A statement that may have given some rows other key values.
     ConvertedKey,

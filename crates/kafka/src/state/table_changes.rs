@@ -20,7 +20,7 @@ use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::form::TableForm;
 use crate::format::row_owner::RowOwner;
-use crate::state::ledger::{Ledger, RemovedTable, RuleFacts};
+use crate::state::ledger::{Ledger, RemovedTable};
 use crate::state::row_effect;
 use crate::state::schedule::{ChangeCause, UnloggedChange};
 
@@ -49,18 +49,11 @@ impl EventOutcome {
     }
 }
 
-/// What a purged job has left in the meta topic.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Predecessor<'a> {
-    pub tables: &'a [TableSchema],
-    pub records: &'a RecordSpec,
-}
-
 /// The state from which the changes begin.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Before<'a> {
     pub progress: &'a Progress,
-    pub removed: &'a [RemovedTable],
+    pub ledger: &'a Ledger,
     pub records: &'a RecordSpec,
 }
 
@@ -109,7 +102,11 @@ impl Before<'_> {
                 .iter()
                 .filter_map(|(each, new)| self.change_of(each, new, &vacated))
                 .collect(),
-            removed: vacated.iter().filter(is_gone).map(|old| self.removal(old)).collect(),
+            removed: vacated
+                .iter()
+                .filter(is_gone)
+                .map(|old| RemovedTable::new(self.records, old))
+                .collect(),
             progress,
         })
     }
@@ -139,84 +136,43 @@ impl Before<'_> {
             let old = table_of(before, &by.table.name).filter(|old| !self.have_same_rows(old, &by.table))?;
             Some(RemovedTable {
                 is_requested: true,
-                ..self.removal(old)
+                ..RemovedTable::new(self.records, old)
             })
         });
         EventOutcome {
             progress: change.progress_after(before.clone(), change.copied.iter().map(begun).collect()),
             changed: change.copied.iter().map(changed).collect(),
-            removed: abandoned.map(|table| self.removal(table)).chain(moved).collect(),
+            removed: abandoned
+                .map(|table| RemovedTable::new(self.records, table))
+                .chain(moved)
+                .collect(),
         }
     }
 
-    /// Returns the changes for a new job with this progress. `is_selected` says whether its rules match a source table.
-    ///
-    /// If the predecessor's records of a selected table belong to none of the new job's tables, that table is stale. Its keys are not
-    /// deleted unasked, because the new job may have another source.
-    pub(crate) fn after_start(
-        self,
-        progress: Progress,
-        predecessor: Predecessor<'_>,
-        is_selected: impl Fn(&TableName) -> bool,
-    ) -> EventOutcome {
-        let former: BTreeMap<_, _> = predecessor.tables.iter().map(|table| (&table.name, table)).collect();
+    /// Returns the changes for a new job with this progress. `former` are the definitions of a purged predecessor.
+    pub(crate) fn after_start(self, progress: Progress, former: &[TableSchema]) -> EventOutcome {
+        let former: BTreeMap<_, _> = former.iter().map(|table| (&table.name, table)).collect();
         let copied: BTreeSet<_> = progress.copy.iter().map(|row| &row.table).collect();
-        let changed = progress.tables.iter().filter_map(|table| {
-            let change = self.succession(table, former.get(&table.name).copied(), predecessor.records);
-            if copied.contains(&table.name) {
-                return Some(change);
-            }
-            let is_outdated = change.effect == RowEffect::Keys || change.fault.is_some() || self.removed_rows(table).is_some();
-            is_outdated.then_some(UnloggedChange {
-                cause: ChangeCause::Updated,
-                ..change
+        let change = |table: &TableSchema| {
+            let cause = if copied.contains(&table.name) {
+                ChangeCause::Joined
+            } else if self.earlier_rows(table).is_some_and(|rows| rows.key.is_some()) {
+                // The job has no copy, and the predecessor's rows have missed the changes before its start.
+                ChangeCause::Statement
+            } else {
+                return None;
+            };
+            let old = former.get(&table.name).filter(|old| self.have_same_rows(old, table));
+            Some(UnloggedChange {
+                fault: old.and_then(|old| changed_meaning(&self.form(old)?, &self.form(table)?, table)),
+                ..self.change(table, None, None, cause, RowEffect::Rows)
             })
-        });
-        let owners: Vec<_> = progress
-            .tables
-            .iter()
-            .map(|table| RowOwner::new(self.records, table))
-            .collect();
-        let recorded = Before {
-            records: predecessor.records,
-            ..self
-        };
-        let selected = predecessor.tables.iter().filter(|table| is_selected(&table.name));
-        let is_left_behind = |table: &RemovedTable| {
-            table.owner.topic == self.records.topic.render(&self.records.topic_prefix, &table.owner.table)
-                && !owners.iter().any(|owner| owner.has_same_rows(&table.owner))
-        };
-        let removed = selected
-            .map(|table| recorded.removal(table))
-            .chain(self.removed.iter().cloned());
-        let stale = |table| RemovedTable {
-            is_requested: false,
-            is_stale: true,
-            ..table
         };
         EventOutcome {
-            changed: changed.collect(),
-            removed: removed.filter(is_left_behind).map(stale).collect(),
+            changed: progress.tables.iter().filter_map(change).collect(),
+            removed: Vec::new(),
             progress,
         }
-    }
-
-    /// Returns the change for a new job's table, which a predecessor may have published as `former` with the options `recorded`.
-    fn succession(self, table: &TableSchema, former: Option<&TableSchema>, recorded: &RecordSpec) -> UnloggedChange {
-        let owner = RowOwner::new(self.records, table);
-        let has_same_rows = |old: &&TableSchema| RowOwner::new(recorded, old).has_same_rows(&owner);
-        let former = former.filter(has_same_rows);
-        let mut change = self.change(table, former, None, ChangeCause::Joined, RowEffect::Rows);
-        // Without a stored definition, the options may still have changed.
-        if let Some(published) = former.or(Some(table)).filter(has_same_rows)
-            && let (Ok(old), Some(new)) = (Encoder::form_of(recorded, published), self.form(table))
-            && !old.has_same_places(&new)
-        {
-            change.effect = RowEffect::Keys;
-            change.had_key = old.key.is_some();
-            change.fault = moved_keys(&old, &new, table).or(change.fault);
-        }
-        change
     }
 
     /// Returns the changes for a job whose topics were written with the options `recorded`.
@@ -233,7 +189,8 @@ impl Before<'_> {
                 .zip(&new.columns)
                 .filter(|(old, new)| old != new)
                 .peekable();
-            let effect = if !old.has_same_places(&new) {
+            let is_moved = old.partition_columns != new.partition_columns;
+            let effect = if old.key != new.key || is_moved {
                 RowEffect::Keys
             } else if different.peek().is_none() {
                 return None;
@@ -249,7 +206,9 @@ impl Before<'_> {
                 earlier: copy_of(self.progress, &table.name).cloned(),
                 has_key: new.key.is_some(),
                 had_key: old.key.is_some(),
-                fault: moved_keys(&old, &new, table),
+                fault: (is_moved && old.key == new.key).then(|| FormatError::MovedKeys {
+                    table: table.target_name().clone(),
+                }),
             })
         };
         EventOutcome {
@@ -350,7 +309,7 @@ impl Before<'_> {
                 (change.map_or(ChangeCause::Statement, |(cause, _)| cause), effect)
             }
             (None, _) if origin.is_some() => (ChangeCause::Moved, RowEffect::Rows),
-            (None, _) if replaced.is_some() || self.removed_rows(new).is_some() => (ChangeCause::Statement, RowEffect::Rows),
+            (None, _) if replaced.is_some() || self.earlier_rows(new).is_some() => (ChangeCause::Statement, RowEffect::Rows),
             (None, Some(_)) => (ChangeCause::Joined, RowEffect::Rows),
             (None, None) => (ChangeCause::Created, RowEffect::Rows),
         };
@@ -369,21 +328,12 @@ impl Before<'_> {
         let new_form = self.form(new);
         let old_form = old.and_then(|old| self.form(old));
         let new_key = new_form.as_ref().and_then(|form| form.key.as_ref());
-        let (is_rekeyed, had_key) = match (&old_form, old, self.removed_rows(new)) {
+        let (is_rekeyed, had_key) = match (&old_form, old, self.earlier_rows(new)) {
             (Some(form), _, _) => (form.key.as_ref() != new_key, form.key.is_some()),
             // The options name a column by the name that it has only now.
             (None, Some(old), _) => (true, old.key.is_some()),
-            (None, None, Some(removed)) => (removed.key.as_ref() != new_key, true),
+            (None, None, Some(rows)) => (rows.key.as_ref() != new_key, rows.key.is_some()),
             (None, None, None) => (false, true),
-        };
-        let misread = |(old, form): (&TableForm, &TableForm)| {
-            old.columns.iter().find_map(|column| {
-                Some(FormatError::ChangedMeaning {
-                    setting: column.misreading(form.column(&column.name)?)?,
-                    table: new.target_name().clone(),
-                    column: column.name.clone(),
-                })
-            })
         };
         UnloggedChange {
             table: new.name.clone(),
@@ -392,24 +342,16 @@ impl Before<'_> {
             earlier: earlier.cloned(),
             has_key: new_key.is_some(),
             had_key,
-            fault: old_form.as_ref().zip(new_form.as_ref()).and_then(misread),
+            fault: old_form
+                .as_ref()
+                .zip(new_form.as_ref())
+                .and_then(|(old, form)| changed_meaning(old, form, new)),
         }
     }
 
-    fn removal(self, table: &TableSchema) -> RemovedTable {
-        let unknown_key = || table.key.as_ref().map(|_| String::new());
-        RemovedTable {
-            owner: RowOwner::new(self.records, table),
-            rule: RuleFacts::of(table),
-            key: self.form(table).map_or_else(unknown_key, |form| form.key),
-            is_requested: false,
-            is_stale: false,
-        }
-    }
-
-    fn removed_rows(&self, table: &TableSchema) -> Option<&RemovedTable> {
-        let mut removed = self.removed.iter();
-        removed.find(|removed| removed.owner.has_same_rows(&RowOwner::new(self.records, table)))
+    /// Returns the removed or dormant table whose rows the topic has under this table's name.
+    fn earlier_rows(&self, table: &TableSchema) -> Option<&RemovedTable> {
+        self.ledger.earlier_rows(&RowOwner::new(self.records, table))
     }
 
     fn have_same_rows(self, one: &TableSchema, other: &TableSchema) -> bool {
@@ -422,11 +364,14 @@ impl Before<'_> {
     }
 }
 
-/// Returns the fault if rows keep their record keys, but not their partitions. Consumers may then see a row's delete last.
-fn moved_keys(old: &TableForm, new: &TableForm, table: &TableSchema) -> Option<FormatError> {
-    (old.key.is_some() && old.key == new.key && !old.has_same_places(new)).then(|| FormatError::MovedKeys {
-        table: table.target_name().clone(),
-        is_updatable: old.partition_columns != new.partition_columns,
+/// Returns the fault if consumers would read a column's new values with its old scale or unit.
+fn changed_meaning(old: &TableForm, new: &TableForm, table: &TableSchema) -> Option<FormatError> {
+    old.columns.iter().find_map(|column| {
+        Some(FormatError::ChangedMeaning {
+            setting: column.misreading(new.column(&column.name)?)?,
+            table: table.target_name().clone(),
+            column: column.name.clone(),
+        })
     })
 }
 

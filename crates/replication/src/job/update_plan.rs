@@ -10,8 +10,8 @@ use peer_schema::printable::shortened;
 use serde_json::{Map, Value};
 
 use self::KeyEffect::{
-    Encoding, Immediate, NextGroup, Placement, Progress, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress, TargetAddress,
-    TopicScope,
+    Encoding, Immediate, NextGroup, Partitions, Placement, Progress, RecordKeys, RecordSchemas, Restart, Scope, SourceAddress,
+    TargetAddress, TopicScope,
 };
 use crate::job::spec_diff::{FieldDifference, field_differences, field_path, is_below};
 
@@ -90,7 +90,7 @@ const PLAN: &[PlanEntry] = &[
     entry("sink.topic_prefix", RecordKeys).checked(),
     entry("sink.topic", RecordKeys).checked(),
     entry("sink.partition", RecordKeys).checked(),
-    entry("sink.partition_columns", Encoding).checked(),
+    entry("sink.partition_columns", Partitions).checked(),
     entry("sink.key_columns", Encoding).checked(),
     entry("sink.oversized", Restart).checked(),
     entry("sink.debezium.tombstones", Restart).checked(),
@@ -208,6 +208,8 @@ enum KeyEffect {
     RecordSchemas,
     /// The sink reconciles the tables whose records the new value changes.
     Encoding,
+    /// Like `Encoding`, but rows may keep their keys in other partitions.
+    Partitions,
 }
 
 impl KeyEffect {
@@ -416,6 +418,11 @@ fn impact(effect: KeyEffect, standing: UpdateBase) -> (Impact, &'static str) {
         Encoding => (
             Impact::CopyTables,
             "the rows whose records change are published again, so consumers must be able to read both forms",
+        ),
+        Partitions => (
+            Impact::CopyTables,
+            "the job stops if a table with records keeps its key, unless it accepts `moved-keys`; the rows are then deleted and \
+             published again",
         ),
         Scope => (
             Impact::CopyTables,

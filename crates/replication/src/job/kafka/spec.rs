@@ -35,8 +35,8 @@ pub struct RecordSpec {
     /// Whether the record's key or the table's name selects the partition.
     #[serde(default)]
     pub partition: Partitioning,
-    /// The columns that select the partition for a table. If you change this setting, the table's records are deleted and
-    /// published again.
+    /// The columns that select the partition for a table. Unless the job accepts `moved-keys`, they must be part of the record
+    /// key, and cannot be changed once the table has records.
     #[schemars(extend("examples" = [{ "shop.items": ["order_id"] }], "x-type" = "table of column lists, by `\"schema.table\"`"))]
     #[serde(default)]
     pub partition_columns: ColumnLists,
