@@ -181,6 +181,7 @@ mod tests {
             tables: tables.to_vec(),
             copy: tables
                 .iter()
+                .filter(|_| has_copy)
                 .map(|table| CopyRow::started(table.name.clone(), None))
                 .collect(),
             ..Progress::default()
