@@ -747,3 +747,19 @@ fn p26_plan_says_what_an_update_does_to_a_topic() {
     let plan = cluster.cli(&["plan", &cluster.kafka_job_file("")]);
     assert!(plan["differences"].to_string().contains("no longer selects"), "{plan:#}");
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p9_row_without_an_envelope_is_not_overlooked() {
+    let cluster = with_rows("unwrapped", 3);
+    cluster.start_kafka_job("");
+    let mut producer = begin_foreign_record(&cluster, Some(r#"{"id":9}"#.into()), &json!({"id": 9, "v": "flat"}));
+    cluster.runtime.block_on(producer.commit()).unwrap();
+    assert_not_compared(&cluster, "another format");
+    cluster.on_source(&["TRUNCATE {}.t"]);
+    assert!(
+        cluster.await_state("paused")["problem"]
+            .to_string()
+            .contains("another format")
+    );
+}

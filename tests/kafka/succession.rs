@@ -194,3 +194,17 @@ fn p9_peer_copy_fails_if_a_topic_keeps_rows_that_the_source_lacks() {
     let (has_succeeded, text) = copy("{}.new");
     assert!(has_succeeded, "{text}");
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_merged_shards_are_not_copied_blindly_after_a_purge() {
+    let cluster = with_shards("remerged", "table = '/t|u/'\nto.table = 'all'\nmerge = true");
+    cluster.start_kafka_job("");
+    purge(&cluster);
+    cluster.on_source(&["DELETE FROM {}.t"]);
+    cluster.cli(&["submit", &cluster.kafka_job_file("")]);
+    PrintedFix::await_for(&cluster, "PEER1513")
+        .follow("let consumers remove", || ())
+        .recover(&cluster);
+    assert_eq!(cluster.consumed_column("all", "id"), ["1", "2"]);
+}

@@ -514,7 +514,7 @@ impl<'a> CopyRun<'a> {
 
 /// A stale topic waits for `peer resync`, which a copy does not have.
 fn stale_topics_failure(detail: Redactable) -> Diagnostic {
-    let fix = Action::manual("copy to another topic prefix").note("To repair these topics, submit a job, and run `peer resync`.");
+    let fix = Action::manual("copy to another topic prefix");
     Diagnostic::new(ErrorCode::CopyFailed, "the topics differ from the source", detail, "", fix)
 }
 

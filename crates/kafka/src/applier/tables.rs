@@ -135,7 +135,7 @@ impl KafkaApplier<'_> {
             .as_ref()
             .is_some_and(|scope| scope.open_request(&change.scope).is_some())
         {
-            ledger.confirm_removals(&mut changes.removed);
+            ledger.confirm_removals(&mut changes.removed, self.filtered_topics(&changes.progress));
         }
         let planned = self.plan(changes, ledger).await?;
         let before = self.owner.progress();
@@ -374,6 +374,11 @@ impl KafkaApplier<'_> {
         RowOwner::new(&self.sink.records, table).topic
     }
 
+    fn filtered_topics(&self, progress: &Progress) -> BTreeSet<String> {
+        let filtered = progress.tables.iter().filter(|table| RuleFacts::of(table).has_filter);
+        filtered.map(|table| self.topic_of(table)).collect()
+    }
+
     /// Returns the topics of filtered tables that another job has begun to write. Its rows will outlive that job.
     fn newly_shared_topics(&self) -> Vec<String> {
         let is_shared = LazyCell::new(|| self.job.other_writers.of(&self.job.spec));
@@ -464,8 +469,7 @@ impl KafkaApplier<'_> {
         let kinds = [DdlKind::Truncate, DdlKind::DropTable, DdlKind::DropDatabase];
         let keeps_rows = kinds.iter().any(|kind| self.sink.on_ddl.action(*kind) == DdlAction::Skip);
         // The request says nothing about the rows outside a filter.
-        let filtered = progress.tables.iter().filter(|table| RuleFacts::of(table).has_filter);
-        let filtered: BTreeSet<String> = filtered.map(|table| self.topic_of(table)).collect();
+        let filtered = self.filtered_topics(progress);
         let in_use = |name: &String| self.publisher.identities().contains_key(name);
         for (name, topic) in ledger
             .topics

@@ -314,8 +314,15 @@ impl FoldedKeys {
         Ok(found)
     }
 
-    /// Marks the owners of whose table the record has a row. The job's own format must have found none.
+    /// Marks the owners of whose table the record may have a row. The job's own format must have found none.
     fn note_other_format(&mut self, topic: &str, record: &FetchedRecord) {
+        // In Debezium's format, only rows have keys. This record may be in Avro, or a row without its envelope.
+        if self.hasher.format == RecordFormat::DebeziumJson && record.key.is_some() {
+            for owner in self.owners.iter_mut().filter(|owner| owner.rows.topic == topic) {
+                owner.has_other_format = true;
+            }
+            return;
+        }
         let read = |format: &RecordFormat| stored::read(*format, record.key.as_deref(), record.value.as_deref());
         for change in RecordFormat::VARIANTS.iter().flat_map(read) {
             let RecordContent::Row { table, .. } = change.content else {

@@ -173,13 +173,15 @@ impl Ledger {
         }
     }
 
-    /// Records that an operator has asked to delete the keys of all removed tables, including those in `further`.
-    pub(crate) fn confirm_removals(&mut self, further: &mut [RemovedTable]) {
+    /// Records that an operator has asked to delete the keys of all removed tables, including those in `further`. The request says
+    /// nothing about the rows outside a filter, which a removed table or another table of the topics in `filtered` may have.
+    pub(crate) fn confirm_removals(&mut self, further: &mut [RemovedTable], mut filtered: BTreeSet<String>) {
+        let with_filter = self.removed.iter().chain(&*further).filter(|table| table.rule.has_filter);
+        filtered.extend(with_filter.map(|table| table.owner.topic.clone()));
         for table in self.removed.iter_mut().chain(further) {
             (table.is_requested, table.is_stale) = (true, false);
-            // The request says nothing about the rows outside a filter.
             if let Some(topic) = self.topics.get_mut(&table.owner.topic) {
-                topic.has_foreign_records &= table.rule.has_filter;
+                topic.has_foreign_records &= filtered.contains(&table.owner.topic);
             }
         }
     }
@@ -386,6 +388,19 @@ mod tests {
         assert!(!is_foreign(NEW, OLD, false));
         assert!(is_foreign(NEW, NEW, false));
         assert!(is_foreign(OLD, OLD, true));
+    }
+
+    #[test]
+    fn request_does_not_claim_a_topic_that_has_a_filtered_table() {
+        let stays_foreign = |filtered: &[&str]| {
+            let mut ledger = Ledger::default();
+            ledger.topics.entry("p.s.t".into()).or_default().has_foreign_records = true;
+            let removed = RemovedTable::new(&RecordSpec::new("p"), &table_with_key());
+            ledger.confirm_removals(&mut [removed], filtered.iter().map(ToString::to_string).collect());
+            ledger.topic("p.s.t").has_foreign_records
+        };
+        assert!(stays_foreign(&["p.s.t"]));
+        assert!(!stays_foreign(&["p.s.u"]));
     }
 
     #[test]

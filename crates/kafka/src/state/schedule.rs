@@ -11,6 +11,8 @@ use crate::format::error::FormatError;
 pub(crate) enum ChangeCause {
     /// The table has joined the job, and is to be copied.
     Joined,
+    /// Like `Joined`, for a table with a key whose topic has rows from the job or its predecessor.
+    Rejoined,
     /// A statement has created the table, whose topic may have the rows of a predecessor.
     Created,
     /// `peer resync`.
@@ -76,10 +78,10 @@ impl UnloggedChange {
         let is_partial = !on.job_has_copy
             && !matches!(
                 self.cause,
-                ChangeCause::Joined | ChangeCause::Created | ChangeCause::Requested
+                ChangeCause::Joined | ChangeCause::Rejoined | ChangeCause::Created | ChangeCause::Requested
             )
             && earlier.is_none_or(|row| row.reconciliation.is_partial);
-        if is_first_copy && (!on.has_records || on.is_shared) {
+        if is_first_copy && (!on.has_records || on.is_shared && self.cause != ChangeCause::Rejoined) {
             return Treatment::Copy;
         }
         if self.cause == ChangeCause::Created && (!on.has_records || on.is_shared || on.keeps_rows || !self.has_key) {
@@ -101,7 +103,7 @@ impl UnloggedChange {
         let effect = open.map_or(self.effect, |open| open.effect.max(self.effect));
         let is_requested = matches!(
             self.cause,
-            ChangeCause::Joined | ChangeCause::Requested | ChangeCause::Updated
+            ChangeCause::Joined | ChangeCause::Rejoined | ChangeCause::Requested | ChangeCause::Updated
         ) || is_copying
             || open.is_some_and(|open| open.is_requested && !open.is_stale);
         // The old keys would be deleted, and their rows would count as missing under the new ones.
@@ -120,7 +122,7 @@ impl UnloggedChange {
     /// Whether the job has yet to publish the table's first row.
     fn is_first_copy(&self) -> bool {
         let has_not_begun = |row: &CopyRow| !row.is_done && row.old_rows.is_none() && row.rows == 0 && row.cursor.is_none();
-        self.cause == ChangeCause::Joined || self.earlier.as_ref().is_some_and(has_not_begun)
+        matches!(self.cause, ChangeCause::Joined | ChangeCause::Rejoined) || self.earlier.as_ref().is_some_and(has_not_begun)
     }
 }
 

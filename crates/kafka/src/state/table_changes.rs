@@ -328,7 +328,9 @@ impl Before<'_> {
         let new_form = self.form(new);
         let old_form = old.and_then(|old| self.form(old));
         let new_key = new_form.as_ref().and_then(|form| form.key.as_ref());
-        let (is_rekeyed, had_key) = match (&old_form, old, self.earlier_rows(new)) {
+        let earlier_rows = self.earlier_rows(new);
+        let has_rejoined = cause == ChangeCause::Joined && new_key.is_some() && earlier_rows.is_some();
+        let (is_rekeyed, had_key) = match (&old_form, old, earlier_rows) {
             (Some(form), _, _) => (form.key.as_ref() != new_key, form.key.is_some()),
             // The options name a column by the name that it has only now.
             (None, Some(old), _) => (true, old.key.is_some()),
@@ -337,7 +339,7 @@ impl Before<'_> {
         };
         UnloggedChange {
             table: new.name.clone(),
-            cause,
+            cause: if has_rejoined { ChangeCause::Rejoined } else { cause },
             effect: if is_rekeyed { RowEffect::Keys } else { effect },
             earlier: earlier.cloned(),
             has_key: new_key.is_some(),
