@@ -100,6 +100,51 @@ fn p15_earlier_records_are_deleted_only_on_request() {
     cluster.assert_topic_equal("t");
 }
 
+/// Returns a cluster whose job has no copy, and whose topic has the rows of a writer with these keys of `[sink]`.
+fn with_earlier_writer(name: &str, sink: &str) -> TestCluster {
+    let mut cluster = with_shards(name, "table = 't'");
+    cluster.insert_rows(2, 20);
+    let path = other_job(&cluster, "table = 't'");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, format!("{text}topics.partitions = 3\n{sink}\n")).unwrap();
+    cluster.cli(&["submit", &path, "--wait"]);
+    cluster.cli(&["purge", "other", "--yes"]);
+    cluster.job.start = "now";
+    cluster
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_takeover_with_other_record_keys_is_refused() {
+    let cluster = with_earlier_writer("otherkeys", "debezium.schemas = true");
+    let refusal = cluster.refusal(&["submit", &cluster.kafka_job_file("")]);
+    assert!(
+        refusal.contains("other record keys") && refusal.contains("`schemas`"),
+        "{refusal}"
+    );
+    cluster.start_kafka_job("debezium.schemas = true");
+    cluster.on_source(&["DELETE FROM {}.t WHERE id > 10"]);
+    cluster.await_up_to_date();
+    assert_eq!(cluster.job_command("verify")["verdict"], "equal");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_takeover_with_other_partitions_is_refused() {
+    for format in ["debezium-json", "canal-json", "maxwell-json"] {
+        let format = format!("format = '{format}'");
+        let cluster = with_earlier_writer("otherparts", &format!("{format}\npartition = 'table'"));
+        let refusal = cluster.refusal(&["submit", &cluster.kafka_job_file(&format)]);
+        assert!(
+            refusal.contains("other partitions") && refusal.contains("`topic_prefix`"),
+            "{refusal}"
+        );
+        cluster.cli(&["check", &cluster.kafka_job_file(&format!("{format}\npartition = 'table'"))]);
+        cluster.cli(&["check", &cluster.accepting_job_file("'moved-keys'", &format)]);
+        cluster.start_kafka_job(&format!("{format}\ntopic_prefix = '{{}}.new'"));
+    }
+}
+
 #[test]
 #[ignore = "needs Kafka"]
 fn job_without_a_copy_publishes_missing_rows_only_on_request() {

@@ -14,13 +14,14 @@ use crate::upgrade::kept_data::{assert_topic_is_equal, await_caught_up};
 use crate::upgrade::released_peer::ReleasedPeer;
 
 const RELEASE: &str = "8b387bcb";
+const KAFKA_JOB: &str = "topic-8b387bcb";
 
 fn released_build() -> PathBuf {
     let path = run(Command::new(guard::script("lib/build-release")).arg(RELEASE));
     String::from_utf8(path).unwrap().trim().into()
 }
 
-/// Each round writes to the source, and every job must follow with the peers as they are.
+/// Each round writes to the source, and the MySQL jobs must follow with the peers as they are.
 fn assert_jobs_follow(archive: &Archive, peers: &[ReleasedPeer; 2], round: usize) {
     archive.sql(
         "source",
@@ -31,7 +32,7 @@ fn assert_jobs_follow(archive: &Archive, peers: &[ReleasedPeer; 2], round: usize
     );
     archive.sql("target", &format!("INSERT INTO pair.t VALUES (20{round}, 'rolling back')"));
     for peer in peers {
-        for job in ["shop", "archive", "to-beijing", "topic-8b387bcb"] {
+        for job in ["shop", "archive", "to-beijing"] {
             await_caught_up(archive, peer, "source", job);
         }
         await_caught_up(archive, peer, "target", "to-shanghai");
@@ -48,6 +49,13 @@ fn assert_jobs_follow(archive: &Archive, peers: &[ReleasedPeer; 2], round: usize
         peer.json(&["cluster", "snapshot", "save", "rolling.snap"]);
         other.json(&["cluster", "snapshot", "inspect", "rolling.snap"]);
     }
+}
+
+fn assert_topic_follows(archive: &Archive, peers: &[ReleasedPeer; 2], broker: &Broker) {
+    for peer in peers {
+        await_caught_up(archive, peer, "source", KAFKA_JOB);
+    }
+    assert_topic_is_equal(archive, broker);
 }
 
 fn restart_as(archive: &Archive, peer: ReleasedPeer, name: &'static str, binary: &Path) -> ReleasedPeer {
@@ -69,16 +77,18 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     let peers = ["sh-1", "bj-1"].map(|name| ReleasedPeer::start(&archive, name, &old));
     peers[0].json(&["resume", "to-shanghai"]);
     assert_jobs_follow(&archive, &peers, 1);
+    assert_topic_follows(&archive, &peers, &broker);
 
     let [source, sink] = peers;
     let peers = [source, restart_as(&archive, sink, "bj-1", &new)];
     assert_jobs_follow(&archive, &peers, 2);
+    assert_topic_follows(&archive, &peers, &broker);
     assert_eq!(
         archive.sql("target", "SELECT definition FROM peer_meta.scope WHERE job = ''"),
         r#"{"format":6}"#
     );
 
-    // The old release must be able to use the meta schema and the meta topic after the new one.
+    // The old release must be able to use the meta schema after the new one. It must leave the converted meta topic alone.
     let [source, sink] = peers;
     let source = restart_as(&archive, source, "sh-1", &new);
     let with_token = ["jobs", "--token-file", "viewer.token"];
@@ -98,9 +108,16 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
             .filter(|error| error.contains("PEER2204"))
     });
     assert_jobs_follow(&archive, &peers, 3);
+    peers[0].await_status(KAFKA_JOB, "has stopped", |status| status["problem"]["code"] == "PEER1507");
 
     let [source, sink] = peers;
     let peers = [source, restart_as(&archive, sink, "bj-1", &new)];
+    peers[1].json(&["restart", KAFKA_JOB]);
+    for peer in &peers {
+        until("the peer knows of the restart", || {
+            (peer.json(&["status", KAFKA_JOB])["state"] != "failed").then_some(())
+        });
+    }
     assert_jobs_follow(&archive, &peers, 4);
-    assert_topic_is_equal(&archive, &broker);
+    assert_topic_follows(&archive, &peers, &broker);
 }

@@ -4,7 +4,7 @@
 //! running job. It writes a single record and aborts it. The record goes to the meta topic, because in a data topic it would be
 //! visible to `read_uncommitted` consumers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
@@ -24,8 +24,9 @@ use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::state::fence::FenceRefusal;
+use crate::state::ledger::Ledger;
 use crate::topics::{self, ClusterDefaults, RequiredTopic};
-use crate::{brokers, meta_topic};
+use crate::{brokers, inherited, meta_topic};
 
 pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Diagnostic>> {
     Box::pin(async move {
@@ -63,7 +64,11 @@ impl ClusterCheck<'_> {
         needed.push(RequiredTopic::meta(self.sink, defaults));
         let found = topics::describe(&client, &needed).await?;
         self.check_topics(&client, &needed, &found).await?;
-        self.check_meta_topic(&client).await?;
+        let ledger = self.check_meta_topic(&client).await?;
+        if encoder.is_some() {
+            let outcome = self.check_inherited_topics(&client, &found, &ledger).await;
+            self.note(outcome);
+        }
         self.check_transaction(&client, found.contains_key(&self.sink.meta_topic))
             .await
     }
@@ -168,7 +173,8 @@ impl ClusterCheck<'_> {
         Ok(())
     }
 
-    async fn check_meta_topic(&mut self, client: &KafkaClient) -> Result<(), KafkaError> {
+    /// Returns what the job, or its purged predecessor, has recorded about the topics.
+    async fn check_meta_topic(&mut self, client: &KafkaClient) -> Result<Ledger, KafkaError> {
         let content = meta_topic::read(client, self.sink).await?;
         if let Some(other) = content
             .fence()?
@@ -176,7 +182,33 @@ impl ClusterCheck<'_> {
         {
             return Err(FenceRefusal::OtherJob(other.job().name).into());
         }
-        Ok(())
+        Ok(content.ledger()?)
+    }
+
+    /// A job reconciles the topics in its `ledger` by itself, and so does a job with a copy.
+    async fn check_inherited_topics(
+        &self,
+        client: &KafkaClient,
+        found: &BTreeMap<String, TopicFacts>,
+        ledger: &Ledger,
+    ) -> Result<(), KafkaError> {
+        let CheckRequest {
+            spec, source, is_known, ..
+        } = self.question;
+        let is_needed = !is_known && !spec.source.start.has_copy() && !spec.accepts(Risk::MovedKeys);
+        let Some(source) = source.as_ref().filter(|_| is_needed) else {
+            return Ok(());
+        };
+        // The facts do not say which column is an origin, so they do not give a shard's key.
+        let job_tables = source.job_tables(spec);
+        let shards = job_tables.iter().filter(|table| table.rows.has_origin());
+        let shards: BTreeSet<_> = shards.map(|table| &table.target).collect();
+        let tables = source.tables.iter().filter(|table| !shards.contains(&table.target));
+        let mut placements = Encoder::placements(&self.sink.records, &Vec::from_iter(tables.map(TableFacts::on_target)))
+            .map_err(|error| error.diagnostic(self.sink))?;
+        placements
+            .retain(|topic, _| !ledger.topics.contains_key(topic) && found.get(topic).is_some_and(|facts| facts.is_readable));
+        inherited::require_same_placement(client, self.sink, &placements).await
     }
 
     async fn check_transaction(&mut self, client: &KafkaClient, has_meta_topic: bool) -> Result<(), KafkaError> {

@@ -19,6 +19,7 @@ pub mod connection;
 pub mod error;
 mod fold;
 pub mod format;
+mod inherited;
 mod meta_topic;
 mod owner;
 pub mod ownership;

@@ -19,6 +19,7 @@ use crate::format::error::FormatError;
 use crate::format::form::TableForm;
 use crate::format::loss::Loss;
 use crate::format::maxwell::MaxwellEnvelope;
+use crate::format::placement::Placement;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::format::row_writer::RowRecordWriter;
 use crate::format::table::{RawValues, RecordTable};
@@ -121,6 +122,23 @@ impl Encoder {
                 .collect(),
             columns,
         }
+    }
+
+    /// Returns where the rows of those tables go that have a key, by topic.
+    ///
+    /// # Errors
+    /// The format refuses a table.
+    pub(crate) fn placements(spec: &RecordSpec, tables: &[TableSchema]) -> Result<BTreeMap<String, Vec<Placement>>, FormatError> {
+        let mut spec = spec.clone();
+        spec.debezium.null_as_default = false;
+        let encoder = Self::new(&spec, tables)?;
+        let mut placements = BTreeMap::<_, Vec<_>>::new();
+        for table in encoder.tables.iter().filter(|table| !table.key().is_empty()) {
+            let topic = encoder.topics()[table.topic()].name.clone();
+            let placement = Placement::new(spec.format, &*encoder.output.format, table)?;
+            placements.entry(topic).or_default().push(placement);
+        }
+        Ok(placements)
     }
 
     /// Returns every topic that a record can go to.

@@ -421,3 +421,49 @@ proptest! {
         }
     }
 }
+
+/// Checks the records that `writer` gives 20 rows in six partitions against the placement of `job`.
+fn take_over(writer: &RecordSpec, job: &RecordSpec) -> Result<(), FormatError> {
+    let rows: Vec<Row> = (0..20).map(|id| row((id, &format!("v{id}")))).collect();
+    let mut records = Vec::new();
+    encoder(writer).chunk(ID, &rows, ChunkPosition::default(), &source(), &mut records)?;
+    assert_eq!(records.len(), rows.len());
+    let placement = &Encoder::placements(job, &[table()])?["p.s.t"][0];
+    records
+        .iter()
+        .try_for_each(|record| placement.check(record.key.as_deref(), record.value.as_deref(), record.partition_hash % 6, 6))
+}
+
+#[test]
+fn placement_accepts_only_records_with_the_same_keys_and_partitions() {
+    let table = TableName::new("s", "t");
+    let lists = || [("s.t".to_owned(), vec!["c1".to_owned(), "c0".to_owned()])].into();
+    for format in RecordFormat::VARIANTS {
+        let plain = spec(*format);
+        let [mut by_table, mut by_columns, mut rekeyed, mut with_schemas] = [(); 4].map(|()| plain.clone());
+        by_table.partition = Partitioning::Table;
+        by_columns.partition_columns = lists();
+        rekeyed.key_columns = lists();
+        with_schemas.debezium.schemas = true;
+        for same in [&plain, &by_table, &by_columns, &rekeyed, &with_schemas] {
+            assert_eq!(take_over(same, same), Ok(()));
+        }
+        for moved in [&by_table, &by_columns] {
+            assert_eq!(
+                take_over(moved, &plain),
+                Err(FormatError::InheritedPartitions { table: table.clone() })
+            );
+        }
+        let others = match format {
+            RecordFormat::DebeziumJson => vec![&rekeyed, &with_schemas],
+            RecordFormat::MaxwellJson => vec![&rekeyed],
+            RecordFormat::CanalJson => vec![],
+        };
+        for (writer, job) in others.into_iter().flat_map(|other| [(other, &plain), (&plain, other)]) {
+            assert_eq!(
+                take_over(writer, job),
+                Err(FormatError::InheritedKeys { table: table.clone() })
+            );
+        }
+    }
+}

@@ -76,6 +76,12 @@ pub enum FormatError {
         "topic `{topic}` has rows in other partitions than the job chooses, so consumers may read their changes out of order"
     )]
     MisplacedKeys { topic: String },
+    #[error("an earlier writer has given the rows of table {table} other record keys, so consumers would keep them for good")]
+    InheritedKeys { table: TableName },
+    #[error(
+        "an earlier writer has put the rows of table {table} in other partitions, so consumers may read changes out of order"
+    )]
+    InheritedPartitions { table: TableName },
     #[error(
         "partition column `{column}` of table {table} is not in the record key, so consumers may lose a row whose `{column}` changes"
     )]
@@ -144,6 +150,10 @@ impl FormatError {
                 .note("Consumers must then add `source.table` to the key. A new job can set schemas = true instead."),
             Self::MovedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]")),
             Self::MisplacedKeys { .. } => Risk::MovedKeys.or_accept("purge the job, and submit it with another `topic_prefix`"),
+            Self::InheritedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job(
+                "match that writer's keys with `key_columns` in [sink], or `schemas` and `compat` in [sink.debezium]",
+            )),
+            Self::InheritedPartitions { .. } => Risk::MovedKeys.or_accept(Action::edit_job("change `topic_prefix` in [sink]")),
             Self::PartitionOutsideKey { table, column, key } => {
                 let columns: Vec<&String> = key.iter().chain([column]).collect();
                 let entry = format!("{} = {}", json!(format!("{}.{}", table.schema, table.table)), json!(columns));

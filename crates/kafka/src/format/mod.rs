@@ -18,6 +18,7 @@ mod loss;
 mod maxwell;
 mod oversized;
 mod partition;
+pub(crate) mod placement;
 pub(crate) mod record;
 pub(crate) mod row_owner;
 mod row_writer;

@@ -2,6 +2,7 @@
 //!
 //! This module does no I/O. `format` defines the record formats.
 
+mod dormant;
 pub(crate) mod event_plan;
 pub(crate) mod fence;
 pub(crate) mod hanging;

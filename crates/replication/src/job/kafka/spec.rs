@@ -160,14 +160,18 @@ pub struct DebeziumSpec {
     /// How DECIMAL is written; `decimal.handling.mode`. `precise` is the unscaled number in base64, and its scale is only in the
     /// schema.
     #[schemars(extend("x-default" = "`\"string\"`; with `schemas` or `compat`, `\"precise\"`"))]
+    // A source task of commit 8b387bcb cannot read `null` for this mode, or for the other two.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub decimal: Option<DecimalMode>,
     /// How BIGINT UNSIGNED is written; `bigint.unsigned.handling.mode`. `long` cannot hold values of 2^63 and above.
     #[schemars(extend("x-default" = "`\"number\"`; with `schemas` or `compat`, `\"long\"`"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unsigned: Option<UnsignedMode>,
     /// How BINARY, VARBINARY and BLOB are written; `binary.handling.mode`.
     pub binary: BinaryMode,
     /// How temporal types are written; `time.precision.mode`. Only `string` and `structured` can hold a zero date.
     #[schemars(extend("x-default" = "`\"string\"`; with `schemas` or `compat`, `\"adaptive\"`"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<TimeMode>,
     /// Writes TINYINT(1) as a boolean. Every value except 0 is `true`.
     pub tinyint1_as_bool: bool,
