@@ -5,6 +5,7 @@
 //! visible to `read_uncommitted` consumers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
@@ -16,6 +17,7 @@ use peer_replication::job::database::TlsMode;
 use peer_replication::job::database::is_loopback;
 use peer_replication::job::kafka::KafkaSink;
 use peer_replication::job::kafka::commands::acl_commands;
+use tokio::time::timeout;
 
 use crate::client::cluster::{KafkaClient, TopicFacts};
 use crate::client::error::ClientError;
@@ -27,6 +29,9 @@ use crate::state::fence::FenceRefusal;
 use crate::state::ledger::Ledger;
 use crate::topics::{self, ClusterDefaults, RequiredTopic};
 use crate::{brokers, inherited, meta_topic};
+
+/// The time for reading earlier records, which an open transaction blocks. It is well within the limit of the whole check.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Diagnostic>> {
     Box::pin(async move {
@@ -187,7 +192,7 @@ impl ClusterCheck<'_> {
 
     /// A job reconciles the topics in its `ledger` by itself, and so does a job with a copy.
     async fn check_inherited_topics(
-        &self,
+        &mut self,
         client: &KafkaClient,
         found: &BTreeMap<String, TopicFacts>,
         ledger: &Ledger,
@@ -199,16 +204,36 @@ impl ClusterCheck<'_> {
         let Some(source) = source.as_ref().filter(|_| is_needed) else {
             return Ok(());
         };
-        // The facts do not say which column is an origin, so they do not give a shard's key.
+        let records = &self.sink.records;
+        let inherited = source.tables.iter().filter_map(|table| {
+            let topic = records.topic.render(&records.topic_prefix, &table.target);
+            let facts = found.get(&topic).filter(|_| !ledger.topics.contains_key(&topic))?;
+            Some((table, facts.is_readable))
+        });
+        // The facts do not give the key of a shard, or of a table whose definition was left out to save space.
         let job_tables = source.job_tables(spec);
         let shards = job_tables.iter().filter(|table| table.rows.has_origin());
         let shards: BTreeSet<_> = shards.map(|table| &table.target).collect();
-        let tables = source.tables.iter().filter(|table| !shards.contains(&table.target));
-        let mut placements = Encoder::placements(&self.sink.records, &Vec::from_iter(tables.map(TableFacts::on_target)))
-            .map_err(|error| error.diagnostic(self.sink))?;
-        placements
-            .retain(|topic, _| !ledger.topics.contains_key(topic) && found.get(topic).is_some_and(|facts| facts.is_readable));
-        inherited::require_same_placement(client, self.sink, &placements).await
+        let (known, unknown): (Vec<_>, Vec<_>) = inherited
+            .partition(|(table, is_readable)| *is_readable && table.definition.is_some() && !shards.contains(&table.target));
+        let tables: Vec<_> = known.iter().map(|(table, _)| table.on_target()).collect();
+        let placements = Encoder::placements(records, &tables).map_err(|error| error.diagnostic(self.sink))?;
+        let sampled = timeout(
+            SAMPLE_TIMEOUT,
+            inherited::require_same_placement(client, self.sink, &placements),
+        )
+        .await;
+        let unchecked = source.left_out + unknown.len() + if sampled.is_ok() { 0 } else { known.len() };
+        if unchecked > 0 {
+            self.warn(
+                ErrorCode::KafkaFormat,
+                "earlier records in the topics",
+                &format!("their keys and partitions were not checked for {unchecked} of the tables"),
+                "the keys and partitions that the job chooses",
+                "run `peer verify` once the job has started",
+            );
+        }
+        sampled.unwrap_or(Ok(()))
     }
 
     async fn check_transaction(&mut self, client: &KafkaClient, has_meta_topic: bool) -> Result<(), KafkaError> {

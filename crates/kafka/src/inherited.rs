@@ -9,8 +9,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use peer_replication::job::kafka::KafkaSink;
 
 use crate::client::cluster::KafkaClient;
+use crate::client::partition_reader::FetchedRecord;
 use crate::error::KafkaError;
-use crate::format::placement::Placement;
+use crate::format::placement::{Placement, check_record};
 
 /// The number of offsets that are read at the end of each partition.
 const SAMPLE_OFFSETS: i64 = 100;
@@ -49,14 +50,9 @@ impl Sample<'_> {
     async fn check(self, client: &KafkaClient, sink: &KafkaSink, placements: &[Placement]) -> Result<(), KafkaError> {
         let mut reader = client.read_partition(self.topic, self.partition, self.offsets).await?;
         while let Some(records) = reader.next().await? {
-            for (record, placement) in itertools::iproduct!(&records, placements) {
-                placement
-                    .check(
-                        record.key.as_deref(),
-                        record.value.as_deref(),
-                        self.partition,
-                        self.partitions,
-                    )
+            let is_here = |hash| hash % self.partitions == self.partition;
+            for FetchedRecord { key, value, .. } in records {
+                check_record(sink.records.format, placements, key.as_deref(), value.as_deref(), is_here)
                     .map_err(|error| error.diagnostic(sink))?;
             }
         }

@@ -124,7 +124,7 @@ impl Encoder {
         }
     }
 
-    /// Returns where the rows of those tables go that have a key, by topic.
+    /// Returns where the rows of these tables go, by topic.
     ///
     /// # Errors
     /// The format refuses a table.
@@ -133,9 +133,11 @@ impl Encoder {
         spec.debezium.null_as_default = false;
         let encoder = Self::new(&spec, tables)?;
         let mut placements = BTreeMap::<_, Vec<_>>::new();
-        for table in encoder.tables.iter().filter(|table| !table.key().is_empty()) {
+        // Maxwell gives the rows of a keyless table random keys, whereas Debezium's come from `message.key.columns`.
+        let has_place = |table: &&RecordTable| !table.key().is_empty() || spec.format == RecordFormat::DebeziumJson;
+        for table in encoder.tables.iter().filter(has_place) {
             let topic = encoder.topics()[table.topic()].name.clone();
-            let placement = Placement::new(spec.format, &*encoder.output.format, table)?;
+            let placement = Placement::new(&*encoder.output.format, table)?;
             placements.entry(topic).or_default().push(placement);
         }
         Ok(placements)

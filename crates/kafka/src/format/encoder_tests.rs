@@ -13,6 +13,7 @@ use strum::VariantArray;
 
 use super::*;
 use crate::format::partition::partition_hash;
+use crate::format::placement::check_record;
 
 const ID: SchemaId = SchemaId(0);
 
@@ -428,10 +429,40 @@ fn take_over(writer: &RecordSpec, job: &RecordSpec) -> Result<(), FormatError> {
     let mut records = Vec::new();
     encoder(writer).chunk(ID, &rows, ChunkPosition::default(), &source(), &mut records)?;
     assert_eq!(records.len(), rows.len());
-    let placement = &Encoder::placements(job, &[table()])?["p.s.t"][0];
-    records
-        .iter()
-        .try_for_each(|record| placement.check(record.key.as_deref(), record.value.as_deref(), record.partition_hash % 6, 6))
+    let placements = &Encoder::placements(job, &[table()])?["p.s.t"];
+    records.iter().try_for_each(|record| {
+        let is_here = |hash| hash % 6 == record.partition_hash % 6;
+        check_record(
+            job.format,
+            placements,
+            record.key.as_deref(),
+            record.value.as_deref(),
+            is_here,
+        )
+    })
+}
+
+#[test]
+fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
+    let check = |table, key: &str, value: Option<&str>| {
+        let format = RecordFormat::DebeziumJson;
+        let placements = &Encoder::placements(&spec(format), &[table]).unwrap()["p.s.t"];
+        check_record(format, placements, Some(key.as_bytes()), value.map(str::as_bytes), |_| true)
+    };
+    let other_keys = Err(FormatError::InheritedKeys { table: table().name });
+    let other_format = Err(FormatError::InheritedFormat { table: table().name });
+    let insert = r#"{"op":"c","after":{"c0":1},"source":{"db":"s","table":"t"}}"#;
+    assert_eq!(check(table(), r#"{"c0":1}"#, None), Ok(()));
+    assert_eq!(check(table(), r#"{"schema":{},"payload":{"c0":1}}"#, None), other_keys);
+    assert_eq!(
+        check(table(), r#"{"c0":1}"#, Some(r#"{"c0":1,"c1":"unwrapped"}"#)),
+        other_format
+    );
+    assert_eq!(check(table(), r#"{"c0":1}"#, Some(insert)), Ok(()));
+    assert_eq!(
+        check(TableSchema { key: None, ..table() }, r#"{"c0":1}"#, Some(insert)),
+        other_keys
+    );
 }
 
 #[test]

@@ -78,6 +78,8 @@ pub enum FormatError {
     MisplacedKeys { topic: String },
     #[error("an earlier writer has given the rows of table {table} other record keys, so consumers would keep them for good")]
     InheritedKeys { table: TableName },
+    #[error("an earlier writer has used another format in the topic of table {table}, so no consumer can read both")]
+    InheritedFormat { table: TableName },
     #[error(
         "an earlier writer has put the rows of table {table} in other partitions, so consumers may read changes out of order"
     )]
@@ -153,7 +155,9 @@ impl FormatError {
             Self::InheritedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job(
                 "match that writer's keys with `key_columns` in [sink], or `schemas` and `compat` in [sink.debezium]",
             )),
-            Self::InheritedPartitions { .. } => Risk::MovedKeys.or_accept(Action::edit_job("change `topic_prefix` in [sink]")),
+            Self::InheritedFormat { .. } | Self::InheritedPartitions { .. } => {
+                Risk::MovedKeys.or_accept(Action::edit_job("change `topic_prefix` in [sink]"))
+            }
             Self::PartitionOutsideKey { table, column, key } => {
                 let columns: Vec<&String> = key.iter().chain([column]).collect();
                 let entry = format!("{} = {}", json!(format!("{}.{}", table.schema, table.table)), json!(columns));

@@ -1,4 +1,4 @@
-//! Decides whether a record from another writer has the key and the partition that the job would give its row.
+//! Decides whether a record from another writer has the format, the key and the partition that the job would give its row.
 //!
 //! Like `stored`, it compares JSON text and decodes no value, so it does not notice a key value in another encoding.
 
@@ -13,12 +13,11 @@ use crate::format::partition::partition_hash;
 use crate::format::stored::{self, RecordContent};
 use crate::format::table::{PartitionRule, RecordTable};
 
-/// Where the job puts the rows of a table that has a key.
+/// Where the job puts the rows of a table.
 #[derive(Debug)]
 pub(crate) struct Placement {
-    format: RecordFormat,
     table: TableName,
-    /// The record key with `null` for each value; empty if the format has no keys.
+    /// The record key with `null` for each value; empty if the records have no keys.
     blank_key: String,
     hashed: Hashed,
 }
@@ -33,14 +32,15 @@ enum Hashed {
 
 impl Placement {
     /// `envelope` must write NULL as `null`.
-    pub(super) fn new(format: RecordFormat, envelope: &dyn Envelope, table: &RecordTable) -> Result<Self, FormatError> {
+    pub(super) fn new(envelope: &dyn Envelope, table: &RecordTable) -> Result<Self, FormatError> {
         let mut key = JsonWriter::default();
-        envelope
-            .write_key(table, &vec![None; table.columns().len()], &mut key)
-            .map_err(|error| table.corrupt_row(error))?;
+        if !table.key().is_empty() {
+            envelope
+                .write_key(table, &vec![None; table.columns().len()], &mut key)
+                .map_err(|error| table.corrupt_row(error))?;
+        }
         let field = |at: &usize| serde_json::from_slice(envelope.field_name(table, *at).as_bytes()).unwrap_or_default();
         Ok(Self {
-            format,
             table: table.name().clone(),
             blank_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
             hashed: match table.partition_rule() {
@@ -52,32 +52,9 @@ impl Placement {
         })
     }
 
-    /// Checks a record in partition number `partition` of `partitions`. One without a row of the table passes.
-    ///
-    /// # Errors
-    /// The job's changes to the row would get another key or another partition.
-    pub(crate) fn check(
-        &self,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        partition: u32,
-        partitions: u32,
-    ) -> Result<(), FormatError> {
-        for change in stored::read(self.format, key, value) {
-            let row = match change.content {
-                RecordContent::Row { table, row } if table == self.table => row,
-                _ => continue,
-            };
-            let table = self.table.clone();
-            let key = key.unwrap_or_default();
-            if !self.blank_key.is_empty() && !fills(&self.blank_key, &String::from_utf8_lossy(key)) {
-                return Err(FormatError::InheritedKeys { table });
-            }
-            if self.hash(key, row.get()) % partitions != partition {
-                return Err(FormatError::InheritedPartitions { table });
-            }
-        }
-        Ok(())
+    fn require_key(&self, key: &[u8]) -> Result<(), FormatError> {
+        let table = self.table.clone();
+        fills(&self.blank_key, &String::from_utf8_lossy(key)).ok_or(FormatError::InheritedKeys { table })
     }
 
     fn hash(&self, key: &[u8], row: &str) -> u32 {
@@ -96,6 +73,42 @@ impl Placement {
             }
         }
     }
+}
+
+/// Checks a record of a topic that holds the tables of `placements`. `is_here` says whether a hash selects the record's partition.
+///
+/// # Errors
+/// The job's changes to the record's row would get another format, key or partition.
+pub(crate) fn check_record(
+    format: RecordFormat,
+    placements: &[Placement],
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    is_here: impl Fn(u32) -> bool,
+) -> Result<(), FormatError> {
+    for change in stored::read(format, key, value) {
+        let key = key.unwrap_or_default();
+        match (change.content, format, placements) {
+            (RecordContent::Row { table, row }, ..) => {
+                let Some(placement) = placements.iter().find(|placement| placement.table == table) else {
+                    continue;
+                };
+                // Consumers of Canal's format take the key from the value.
+                if format != RecordFormat::CanalJson {
+                    placement.require_key(key)?;
+                }
+                is_here(placement.hash(key, row.get())).ok_or(FormatError::InheritedPartitions { table })?;
+            }
+            // In Debezium's format, only rows and their deletes have keys, but a tombstone does not name its table.
+            (RecordContent::Delete, RecordFormat::DebeziumJson, [only]) => only.require_key(key)?,
+            (RecordContent::Other, RecordFormat::DebeziumJson, [first, ..]) => {
+                let table = first.table.clone();
+                return Err(FormatError::InheritedFormat { table });
+            }
+            (RecordContent::Delete | RecordContent::Other, ..) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Whether `json` is `blank` with a value in place of each `null`.

@@ -28,8 +28,8 @@ pub(crate) fn stale_tables(progress: &Progress, ledger: &Ledger) -> Option<Diagn
     options.push("--yes");
     let more = if count > NAMED_MAX { " and others" } else { "" };
     let sentence = format!(
-        "consumers may have outdated rows of {}{more}. The repair needs your consent, because it affects rows that are older than \
-         the job, or more than `auto_resync_rows`",
+        "consumers may have outdated rows of {}{more}. The repair needs your consent, because the job has not followed \
+         all of these rows, or they exceed `auto_resync_rows`",
         present.iter().chain(&removed).take(NAMED_MAX).join(", ")
     );
     let fix = Action::job_command("resync", &options)
