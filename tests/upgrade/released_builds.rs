@@ -108,7 +108,10 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
             .filter(|error| error.contains("PEER2204"))
     });
     assert_jobs_follow(&archive, &peers, 3);
-    peers[0].await_status(KAFKA_JOB, "has stopped", |status| status["problem"]["code"] == "PEER1507");
+    peers[0].await_status(KAFKA_JOB, "has stopped", |status| {
+        assert_ne!(status["caught_up"], true, "the old release is running the job");
+        status["problem"]["code"] == "PEER1507"
+    });
 
     let [source, sink] = peers;
     let peers = [source, restart_as(&archive, sink, "bj-1", &new)];

@@ -11,4 +11,4 @@ pub const SNAPSHOT: u64 = 6;
 /// `peer_meta` on a MySQL server.
 pub const META_SCHEMA: u64 = 6;
 /// The meta topic of a Kafka job.
-pub const META_TOPIC: u64 = 8;
+pub const META_TOPIC: u64 = 9;

@@ -9,8 +9,9 @@ use crate::fields::EditFields;
 use crate::table;
 use crate::unreadable::Unreadable;
 
-/// The names of format 2, and the current ones.
-const FENCE_NAMES: [(&str, &str); 7] = [
+/// The earlier names, and the current ones.
+const FENCE_NAMES: [(&str, &str); 8] = [
+    ("job", "job_name"),
     ("instance", "job_instance_id"),
     ("owner", "owner_id"),
     ("generation", "owner_generation"),

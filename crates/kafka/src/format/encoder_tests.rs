@@ -427,7 +427,7 @@ proptest! {
 fn take_over(writer: &RecordSpec, job: &RecordSpec) -> Result<(), FormatError> {
     let rows: Vec<Row> = (0..20).map(|id| row((id, &format!("v{id}")))).collect();
     let mut records = Vec::new();
-    encoder(writer).chunk(ID, &rows, ChunkPosition::default(), &source(), &mut records)?;
+    Encoder::new(writer, &[table()])?.chunk(ID, &rows, ChunkPosition::default(), &source(), &mut records)?;
     assert_eq!(records.len(), rows.len());
     let placements = &Encoder::placements(job, &[table()])?["p.s.t"];
     records.iter().try_for_each(|record| {

@@ -16,6 +16,9 @@ use serde::{Deserialize, Serialize};
 pub struct FenceRecord {
     /// The format of the whole topic.
     format: u64,
+    /// A peer of format 5 ignores `format`, but stops if the record has no field `job`. It would otherwise delete the ledger, and
+    /// write values in its own default encoding.
+    #[serde(rename = "job_name")]
     job: JobName,
     incarnation: Incarnation,
     cluster_id: ClusterId,
