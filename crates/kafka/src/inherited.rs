@@ -11,7 +11,7 @@ use peer_replication::job::kafka::KafkaSink;
 use crate::client::cluster::KafkaClient;
 use crate::client::partition_reader::FetchedRecord;
 use crate::error::KafkaError;
-use crate::format::placement::{Placement, check_record};
+use crate::format::placement::{RowPlacement, check_record};
 
 /// The number of offsets that are read at the end of each partition.
 const SAMPLE_OFFSETS: i64 = 100;
@@ -21,7 +21,7 @@ const CONCURRENT_READS: usize = 16;
 pub(crate) async fn require_same_placement(
     client: &KafkaClient,
     sink: &KafkaSink,
-    placements: &BTreeMap<String, Vec<Placement>>,
+    placements: &BTreeMap<String, Vec<RowPlacement>>,
 ) -> Result<(), KafkaError> {
     let extents = client.extents(&Vec::from_iter(placements.keys().cloned())).await?;
     let mut reads = Vec::new();
@@ -47,7 +47,7 @@ struct Sample<'a> {
 }
 
 impl Sample<'_> {
-    async fn check(self, client: &KafkaClient, sink: &KafkaSink, placements: &[Placement]) -> Result<(), KafkaError> {
+    async fn check(self, client: &KafkaClient, sink: &KafkaSink, placements: &[RowPlacement]) -> Result<(), KafkaError> {
         let mut reader = client.read_partition(self.topic, self.partition, self.offsets).await?;
         while let Some(records) = reader.next().await? {
             let is_here = |hash| hash % self.partitions == self.partition;

@@ -19,7 +19,7 @@ use crate::format::error::FormatError;
 use crate::format::form::TableForm;
 use crate::format::loss::Loss;
 use crate::format::maxwell::MaxwellEnvelope;
-use crate::format::placement::Placement;
+use crate::format::placement::RowPlacement;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordSource, SchemaEvent, TopicUse};
 use crate::format::row_writer::RowRecordWriter;
 use crate::format::table::{RawValues, RecordTable};
@@ -128,7 +128,10 @@ impl Encoder {
     ///
     /// # Errors
     /// The format refuses a table.
-    pub(crate) fn placements(spec: &RecordSpec, tables: &[TableSchema]) -> Result<BTreeMap<String, Vec<Placement>>, FormatError> {
+    pub(crate) fn placements(
+        spec: &RecordSpec,
+        tables: &[TableSchema],
+    ) -> Result<BTreeMap<String, Vec<RowPlacement>>, FormatError> {
         let mut spec = spec.clone();
         spec.debezium.null_as_default = false;
         let encoder = Self::new(&spec, tables)?;
@@ -137,7 +140,7 @@ impl Encoder {
         let has_place = |table: &&RecordTable| !table.key().is_empty() || spec.format == RecordFormat::DebeziumJson;
         for table in encoder.tables.iter().filter(has_place) {
             let topic = encoder.topics()[table.topic()].name.clone();
-            let placement = Placement::new(&*encoder.output.format, table)?;
+            let placement = RowPlacement::new(&*encoder.output.format, table)?;
             placements.entry(topic).or_default().push(placement);
         }
         Ok(placements)

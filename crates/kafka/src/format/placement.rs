@@ -15,7 +15,7 @@ use crate::format::table::{PartitionRule, RecordTable};
 
 /// Where the job puts the rows of a table.
 #[derive(Debug)]
-pub(crate) struct Placement {
+pub(crate) struct RowPlacement {
     table: TableName,
     /// The record key with `null` for each value; empty if the records have no keys.
     blank_key: String,
@@ -30,7 +30,7 @@ enum Hashed {
     Fields(Vec<String>),
 }
 
-impl Placement {
+impl RowPlacement {
     /// `envelope` must write NULL as `null`.
     pub(super) fn new(envelope: &dyn Envelope, table: &RecordTable) -> Result<Self, FormatError> {
         let mut key = JsonWriter::default();
@@ -81,7 +81,7 @@ impl Placement {
 /// The job's changes to the record's row would get another format, key or partition.
 pub(crate) fn check_record(
     format: RecordFormat,
-    placements: &[Placement],
+    placements: &[RowPlacement],
     key: Option<&[u8]>,
     value: Option<&[u8]>,
     is_here: impl Fn(u32) -> bool,

@@ -6,19 +6,9 @@ use peer_replication::job::kafka::RecordSpec;
 use peer_replication::stream::Progress;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
-use serde::{Deserialize, Serialize};
 
 use crate::format::row_owner::RowOwner;
-use crate::state::ledger::{Ledger, RemovedTable};
-
-/// A table that has left the job, or that a purged job has published. Its keys stay in its topic, and concern the job again when its
-/// rules select the table.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DormantTable {
-    /// The table's name on the source; `None` if it was already gone.
-    pub source: Option<TableName>,
-    pub rows: RemovedTable,
-}
+use crate::state::ledger::{DormantTable, Ledger, RemovedTable};
 
 impl Ledger {
     /// Returns the removed or dormant table that has left these rows in its topic.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::kafka::{KafkaSink, RecordSpec, ValueModes};
+use peer_schema::sql::name::TableName;
 use peer_schema::table::{RowKind, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::format::encoder::Encoder;
 use crate::format::row_owner::RowOwner;
-use crate::state::dormant::DormantTable;
 
 /// The length of a list in status.
 const LISTED_MAX: usize = 100;
@@ -66,6 +66,15 @@ impl RemovedTable {
             is_stale: false,
         }
     }
+}
+
+/// A table that has left the job, or that a purged job has published. Its keys stay in its topic, and concern the job again when its
+/// rules select the table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DormantTable {
+    /// The table's name on the source; `None` if it was already gone.
+    pub source: Option<TableName>,
+    pub rows: RemovedTable,
 }
 
 /// What a table's rule says about the rows of its topic.
@@ -240,7 +249,6 @@ impl DeleteObstacle {
 mod tests {
     use peer_replication::job::kafka::DecimalMode;
     use peer_schema::fixtures::table_with_key;
-    use peer_schema::sql::name::TableName;
 
     use super::*;
 

@@ -284,6 +284,9 @@ mod tests {
                 "/reschedule/unlimited",
                 "/sink/objects",
                 "/sink/accounts",
+                "/sink/debezium/decimal",
+                "/sink/debezium/unsigned",
+                "/sink/debezium/time",
             ];
             for (pointer, key) in keys_below("", JobKey::root(), &fields) {
                 match fields.pointer(&pointer) {
