@@ -271,7 +271,7 @@ impl HttpRequest {
         {
             let mut json = serde_json::Deserializer::from_slice(&self.body);
             // Unlike a `Value`, this keeps duplicate fields, so that they can be rejected.
-            let read = read_entries::<_, Value>(&mut json, "an object").and_then(|entries| json.end().map(|()| entries));
+            let read = read_entries::<_, String, Value>(&mut json, "an object").and_then(|entries| json.end().map(|()| entries));
             let entries = read.map_err(|error| self.refusal(format!("an invalid JSON body: {error}")))?;
             fields.extend(entries.into_iter().map(|(field, value)| (field, Input::Json(value))));
         }

@@ -147,6 +147,62 @@ fn p24_takeover_with_other_partitions_is_refused() {
 
 #[test]
 #[ignore = "needs Kafka"]
+fn p24_job_checks_the_takeover_of_a_shard_when_it_starts() {
+    let mut cluster = with_earlier_writer("shardkeys", "");
+    cluster.job.table_rule = "table = 't'\nadd = { shard = { from = 'table', origin = true } }";
+    let file = cluster.kafka_job_file("");
+    let checked = cluster.cli(&["check", &file]).to_string();
+    assert!(checked.contains("only when the job starts"), "{checked}");
+    let refusal = cluster.refusal(&["submit", &file, "--wait"]);
+    assert!(refusal.contains("other record keys"), "{refusal}");
+    PrintedFix::await_for(&cluster, "PEER1508")
+        .edit("moved-keys", cluster.accepting_job_file("'moved-keys'", ""))
+        .recover(&cluster);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_takeover_must_state_the_encoding_of_values() {
+    let mut cluster = with_shards("otherdates", "table = 'days'");
+    cluster.on_source(&[
+        "CREATE TABLE {}.days (day DATE PRIMARY KEY)",
+        "INSERT INTO {}.days VALUES ('2020-01-01'), ('2020-01-02')",
+    ]);
+    let compat = "debezium.compat = '3.7'";
+    let path = other_job(&cluster, "table = 'days'");
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + compat).unwrap();
+    cluster.cli(&["submit", &path, "--wait"]);
+    cluster.cli(&["purge", "other", "--yes"]);
+    cluster.job.start = "now";
+    let refusal = cluster.refusal(&["check", &cluster.kafka_job_file("")]);
+    assert!(refusal.contains("`compat`"), "{refusal}");
+    cluster.cli(&["submit", &cluster.kafka_job_file(""), "--no-check"]);
+    PrintedFix::await_for(&cluster, "PEER1508")
+        .edit("`compat`", cluster.kafka_job_file(compat))
+        .recover(&cluster);
+    cluster.on_source(&["DELETE FROM {}.days LIMIT 1"]);
+    cluster.await_up_to_date();
+    assert_eq!(cluster.consumed_column("days", "day"), ["18263"]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn p24_takeover_of_a_topic_that_the_job_may_not_read_is_refused() {
+    let mut cluster = with_earlier_writer("blindtakeover", "");
+    super::operations::with_login(&mut cluster, "user = \"limited\"\npassword = \"secret\"");
+    let sink = "missing_deletes = ['*']";
+    cluster.run_kafka_commands(&cluster.refusal(&["check", &cluster.kafka_job_file(sink)]));
+    let topic = cluster.expand("{}.{}.t");
+    let denial = ["--deny-principal", "User:limited", "--operation", "Read", "--topic", &topic];
+    cluster.broker().script("tool", &[&["acls", "--add"], &denial[..]].concat());
+    let refusal = cluster.refusal(&["submit", &cluster.kafka_job_file(sink), "--no-check", "--wait"]);
+    assert!(refusal.contains("Read permission"), "{refusal}");
+    let accepting = cluster.accepting_job_file("'moved-keys'", sink);
+    cluster.cli(&["submit", &accepting, "--update", "--wait"]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
 fn job_without_a_copy_publishes_missing_rows_only_on_request() {
     let mut cluster = with_shards("nocopy", "table = 't'");
     cluster.job.start = "now";

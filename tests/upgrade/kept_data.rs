@@ -241,6 +241,7 @@ fn cluster_continues(commit: &'static str) {
     assert_rows_are_equal(&archive);
     if let Some(broker) = &broker {
         assert_topic_is_equal(&archive, broker);
+        settle_stale_topic(&archive, peer, archive.commit == "7cedaf4");
     }
     assert_kills_covered_the_upgrade(&archive);
     assert_contracts_hold(&archive, peer);
@@ -344,7 +345,7 @@ fn resume_all(archive: &Archive, peer: &ReleasedPeer) {
             peer.try_json(&command).map_err(Pending::seen)
         });
     }
-    for job in running() {
+    for job in running().filter(|job| !job.starts_with("topic-")) {
         await_caught_up(archive, peer, if job == "to-shanghai" { "target" } else { "source" }, job);
     }
 }
@@ -352,6 +353,28 @@ fn resume_all(archive: &Archive, peer: &ReleasedPeer) {
 pub fn await_caught_up(archive: &Archive, peer: &ReleasedPeer, source: &str, job: &str) {
     let executed = archive.runtime.block_on(archive.server(source).executed());
     peer.await_status(job, "has caught up", |status| has_applied(status, &executed));
+}
+
+/// An upgraded Kafka job is not up to date until the operator has taken one of the two printed ways.
+pub fn settle_stale_topic(archive: &Archive, peer: &ReleasedPeer, is_accepted: bool) {
+    let job = format!("topic-{}", archive.commit);
+    let topic = format!("{job}.logs.t");
+    let status = peer.await_status(&job, "is stale", |status| status["problem"]["code"] == "PEER1514");
+    assert_ne!(status["caught_up"], true);
+    let printed = status["problem"].to_string();
+    assert!(
+        printed.contains("--table logs.t") && printed.contains("missing_deletes"),
+        "{printed}"
+    );
+    let command = if is_accepted {
+        vec!["resume", &job, "--accept-missing-deletes", &topic]
+    } else {
+        vec!["resync", &job, "--table", "logs.t", "--yes"]
+    };
+    until("the peer takes the command", || {
+        peer.try_json(&command).map_err(Pending::seen)
+    });
+    await_caught_up(archive, peer, "source", &job);
 }
 
 fn assert_nothing_was_copied_again(archive: &Archive) {

@@ -10,7 +10,7 @@ use crate::support::guard;
 use crate::support::peers::binary_under_test;
 use crate::support::wait::until;
 use crate::upgrade::archive::{Archive, run};
-use crate::upgrade::kept_data::{assert_topic_is_equal, await_caught_up};
+use crate::upgrade::kept_data::{assert_topic_is_equal, await_caught_up, settle_stale_topic};
 use crate::upgrade::released_peer::ReleasedPeer;
 
 const RELEASE: &str = "8b387bcb";
@@ -79,9 +79,14 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     assert_jobs_follow(&archive, &peers, 1);
     assert_topic_follows(&archive, &peers, &broker);
 
+    // The old release publishes nothing for this statement.
+    archive.sql("source", "TRUNCATE logs.t");
+    await_caught_up(&archive, &peers[1], "source", KAFKA_JOB);
+
     let [source, sink] = peers;
     let peers = [source, restart_as(&archive, sink, "bj-1", &new)];
     assert_jobs_follow(&archive, &peers, 2);
+    settle_stale_topic(&archive, &peers[1], false);
     assert_topic_follows(&archive, &peers, &broker);
     assert_eq!(
         archive.sql("target", "SELECT definition FROM peer_meta.scope WHERE job = ''"),

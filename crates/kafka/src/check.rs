@@ -4,7 +4,7 @@
 //! running job. It writes a single record and aborts it. The record goes to the meta topic, because in a data topic it would be
 //! visible to `read_uncommitted` consumers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -17,6 +17,7 @@ use peer_replication::job::database::TlsMode;
 use peer_replication::job::database::is_loopback;
 use peer_replication::job::kafka::KafkaSink;
 use peer_replication::job::kafka::commands::acl_commands;
+use peer_schema::sql::name::TableName;
 use tokio::time::timeout;
 
 use crate::client::cluster::{KafkaClient, TopicFacts};
@@ -30,7 +31,7 @@ use crate::state::ledger::Ledger;
 use crate::topics::{self, ClusterDefaults, RequiredTopic};
 use crate::{brokers, inherited, meta_topic};
 
-/// The time for reading earlier records, which an open transaction blocks. It is well within the limit of the whole check.
+/// The time for reading earlier records. It is well within the limit of the whole check.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn check<'a>(connector: &'a KafkaConnector, question: &'a CheckRequest) -> BoxFuture<'a, Vec<Diagnostic>> {
@@ -190,7 +191,7 @@ impl ClusterCheck<'_> {
         Ok(content.ledger()?)
     }
 
-    /// A job reconciles the topics in its `ledger` by itself, and so does a job with a copy.
+    /// Finds early what would stop the job's start. A job reconciles the topics in its `ledger` by itself.
     async fn check_inherited_topics(
         &mut self,
         client: &KafkaClient,
@@ -200,37 +201,30 @@ impl ClusterCheck<'_> {
         let CheckRequest {
             spec, source, is_known, ..
         } = self.question;
-        let is_needed = !is_known && !spec.source.start.has_copy() && !spec.accepts(Risk::MovedKeys);
-        let Some(source) = source.as_ref().filter(|_| is_needed) else {
+        let Some(source) = source.as_ref().filter(|_| !is_known && !spec.source.start.has_copy()) else {
             return Ok(());
         };
         let records = &self.sink.records;
-        let inherited = source.tables.iter().filter_map(|table| {
-            let topic = records.topic.render(&records.topic_prefix, &table.target);
-            let facts = found.get(&topic).filter(|_| !ledger.topics.contains_key(&topic))?;
-            Some((table, facts.is_readable))
-        });
-        // The facts do not give the key of a shard, or of a table whose definition was left out to save space.
-        let job_tables = source.job_tables(spec);
-        let shards = job_tables.iter().filter(|table| table.rows.has_origin());
-        let shards: BTreeSet<_> = shards.map(|table| &table.target).collect();
-        let (known, unknown): (Vec<_>, Vec<_>) = inherited
-            .partition(|(table, is_readable)| *is_readable && table.definition.is_some() && !shards.contains(&table.target));
-        let tables: Vec<_> = known.iter().map(|(table, _)| table.on_target()).collect();
-        let placements = Encoder::placements(records, &tables).map_err(|error| error.diagnostic(self.sink))?;
+        let is_inherited = |table: &TableName| {
+            let topic = records.topic.render(&records.topic_prefix, table);
+            found.contains_key(&topic) && !ledger.topics.contains_key(&topic)
+        };
+        let described = inherited::described_tables(source, spec);
+        let tables: Vec<_> = described.iter().filter(|table| is_inherited(&table.name)).collect();
         let sampled = timeout(
             SAMPLE_TIMEOUT,
-            inherited::require_same_placement(client, self.sink, &placements),
+            inherited::require_continuity(client, spec, self.sink, &tables),
         )
         .await;
-        let unchecked = source.left_out + unknown.len() + if sampled.is_ok() { 0 } else { known.len() };
+        let all = source.left_out + source.tables.iter().filter(|table| is_inherited(&table.target)).count();
+        let unchecked = all - if sampled.is_ok() { tables.len() } else { 0 };
         if unchecked > 0 {
             self.warn(
                 ErrorCode::KafkaFormat,
                 "earlier records in the topics",
-                &format!("their keys and partitions were not checked for {unchecked} of the tables"),
+                &format!("for {unchecked} of the tables, they are checked only when the job starts"),
                 "the keys and partitions that the job chooses",
-                "run `peer verify` once the job has started",
+                "submit the job with `--wait`, which shows whether it has started",
             );
         }
         sampled.unwrap_or(Ok(()))

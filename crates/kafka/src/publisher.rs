@@ -8,11 +8,13 @@ use std::sync::Arc;
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::job::Risk;
 use peer_replication::job::kafka::KafkaSink;
-use peer_schema::table::TableSchema;
+use peer_schema::row::Row;
+use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::client::cluster::KafkaClient;
 use crate::connection::producer_settings;
 use crate::error::KafkaError;
+use crate::format::bare_row::BareRow;
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::record::Record;
@@ -114,13 +116,25 @@ impl<'a> Publisher<'a> {
         encode(&mut self.encoder, &mut self.records).map_err(|error| error.diagnostic(self.sink))
     }
 
-    pub(crate) fn partition_of(&self, record: &Record) -> u32 {
-        record.partition_hash % self.topics[record.topic].1
+    /// See `Encoder::summarize`.
+    pub(crate) fn summarize<T>(
+        &mut self,
+        table: SchemaId,
+        rows: &[Row],
+        summary: impl Fn(&BareRow) -> T,
+    ) -> Result<Vec<T>, Diagnostic> {
+        self.encoder
+            .summarize(table, rows, summary)
+            .map_err(|error| error.diagnostic(self.sink))
     }
 
-    /// Gives access to the queued records, so that some can be dropped.
-    pub(crate) fn queued(&mut self) -> &mut Vec<Record> {
-        &mut self.records
+    /// Returns the partition that a hash selects in one of the publisher's topics.
+    pub(crate) fn partition_of(&self, topic: &str, hash: u32) -> u32 {
+        hash % self.identities.get(topic).map_or(1, |(_, partitions)| *partitions).max(1)
+    }
+
+    pub(crate) fn last_queued(&self) -> Option<&Record> {
+        self.records.last()
     }
 
     pub(crate) fn discard(&mut self) {

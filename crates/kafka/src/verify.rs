@@ -22,11 +22,10 @@ use crate::connection::KafkaConnector;
 use crate::error::KafkaError;
 pub use crate::fold::FoundRows;
 use crate::fold::{FoldState, FoldedKeys, FoundRow, KeyId, RecordHasher, RowMatch, TopicFold};
+use crate::format::bare_row::BareRow;
 use crate::format::encoder::Encoder;
-use crate::format::error::FormatError;
-use crate::format::record::{ChunkPosition, Record, RecordSource};
 use crate::format::row_owner::RowOwner;
-use crate::format::stored::{self, RecordContent};
+use crate::format::stored;
 use crate::meta_topic;
 use crate::state::ledger::{Ledger, SurplusKeys};
 use crate::state::writers::TopicWriters;
@@ -153,15 +152,11 @@ pub fn digest_rows(
         salt,
     };
     let owner = RowOwner::new(&sink.records, table);
-    let mut digests = Vec::new();
-    encode(spec, sink, table, rows, |record| {
-        digests.push(
-            hasher
-                .record(&owner, record)
-                .map_or_else(String::new, |(id, digest)| format!("{id:x}.{digest:x}")),
-        );
-    })?;
-    Ok(digests)
+    let text = |row: &BareRow| {
+        let (id, digest) = hasher.bare_row(&owner, row);
+        format!("{id:x}.{digest:x}")
+    };
+    summarize(spec, sink, table, rows, text)
 }
 
 /// Returns the columns of each row as its record has them.
@@ -169,56 +164,30 @@ pub fn digest_rows(
 /// # Errors
 /// Same as [`digest_rows`].
 pub fn display_rows(spec: &JobSpec, sink: &KafkaSink, table: &TableSchema, rows: &[Row]) -> Result<Vec<RowDisplay>, KafkaError> {
-    let mut displayed = Vec::new();
-    encode(spec, sink, table, rows, |record| {
-        let change = stored::read(sink.records.format, record.key.as_deref(), record.value.as_deref()).pop();
-        displayed.push(match change.map(|change| change.content) {
-            Some(RecordContent::Row { row, .. }) => display(row.get()),
-            _ => RowDisplay::default(),
-        });
-    })?;
-    Ok(displayed)
+    summarize(spec, sink, table, rows, |row| display(row.fields()))
 }
 
-fn encode(
+fn summarize<T>(
     spec: &JobSpec,
     sink: &KafkaSink,
     table: &TableSchema,
     rows: &[Row],
-    mut visit: impl FnMut(&Record),
-) -> Result<(), KafkaError> {
-    let mut encoding = || {
-        let mut encoder = Encoder::new(&sink.records, &[table.on_target().into_owned()])?.exact(&spec.accept)?;
-        let mut records = Vec::new();
-        for row in rows.chunks(1) {
-            encoder.chunk(
-                SchemaId(0),
-                row,
-                ChunkPosition::default(),
-                &RecordSource::default(),
-                &mut records,
-            )?;
-            records.drain(..).for_each(|record| visit(&record));
-        }
-        Ok(())
-    };
-    encoding().map_err(|error: FormatError| error.diagnostic(sink).into())
+    summary: impl Fn(&BareRow) -> T,
+) -> Result<Vec<T>, KafkaError> {
+    Encoder::new(&sink.records, &[table.on_target().into_owned()])
+        .and_then(|encoder| encoder.exact(&spec.accept)?.summarize(SchemaId(0), rows, summary))
+        .map_err(|error| error.diagnostic(sink).into())
 }
 
 /// Any value that a JSON parser might round or reorder is shown as its text.
-fn display(row: &str) -> RowDisplay {
+fn display<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> RowDisplay {
     let value = |text: &str| match serde_json::from_str(text) {
         Ok(string @ Value::String(_)) => string,
         Ok(scalar @ (Value::Null | Value::Bool(_))) => scalar,
         Ok(Value::Number(number)) if !number.is_f64() => number.into(),
         _ => text.into(),
     };
-    RowDisplay(
-        stored::fields(row)
-            .into_iter()
-            .map(|(name, raw)| (name, value(raw.get())))
-            .collect(),
-    )
+    RowDisplay(fields.map(|(name, json)| (name.to_owned(), value(json))).collect())
 }
 
 /// The rows of one table in its topic.
@@ -342,7 +311,7 @@ impl TopicRows {
                 continue;
             };
             keys.set_state(id, FoldState::Matched)?;
-            let values = display(&row);
+            let values = display(stored::fields(&row).iter().map(|(name, json)| (&**name, json.get())));
             let key = self
                 .key_fields
                 .iter()

@@ -166,7 +166,7 @@ impl<'a> KafkaApplier<'a> {
             }
             let (progress, ledger) = (self.owner.progress(), self.owner.ledger());
             if self.job.ends_with_copy(progress) && progress.is_copied() && ledger.pending_removals().is_empty() {
-                return stale_tables(progress, ledger).map_or(Ok(None), |stale| Err(stale.into()));
+                return stale_tables(self.sink, progress, ledger).map_or(Ok(None), |stale| Err(stale.into()));
             }
             let is_waiting = self.group.transactions > 0 && self.unfinished.is_none();
             tokio::select! {

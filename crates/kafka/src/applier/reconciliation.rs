@@ -8,13 +8,15 @@ use bytes::Bytes;
 use itertools::Itertools;
 use peer_replication::job::Risk;
 use peer_replication::stream::{Chunk, CopyRow, Progress, RowEffect, TopicRepair};
+use peer_schema::row::Row;
+use peer_schema::table::SchemaId;
 use tracing::{info, warn};
 
 use super::{KafkaApplier, ROWS_PER_BATCH};
 use crate::client::error::ClientError;
 use crate::client::partition_reader::TopicExtent;
 use crate::error::KafkaError;
-use crate::fold::{FoldState, FoundRow, RowMatch};
+use crate::fold::{FoldState, FoundRow};
 use crate::format::encoder::Encoder;
 use crate::format::error::FormatError;
 use crate::format::record::{ChunkPosition, RecordSource};
@@ -79,47 +81,21 @@ impl Reconciler<'_, '_> {
             return self.release(|member, _| (member == index).then_some(Outcome::Stale)).await;
         }
         let round = self.current_round();
-        let fold = round.fold.clone();
-        fold.catch_up(&round.members[index].owner.topic).await?;
+        round.fold.catch_up(&round.members[index].owner.topic).await?;
         let position = self.applier.owner.progress().position.clone();
         let source = RecordSource::at(&position, now_us());
         for rows in chunk.rows.chunks(ROWS_PER_BATCH) {
-            self.applier
-                .publisher
-                .encode(|encoder, out| encoder.chunk(chunk.table, rows, ChunkPosition::default(), &source, out))?;
-            let member = &self.applier.round.as_ref().expect("the chunk belongs to it").members[index];
-            let mut vacated = Vec::new();
-            for record in std::mem::take(self.applier.publisher.queued()) {
-                let mut keys = fold.keys();
-                let hashed = keys.hasher().record(&member.owner, &record);
-                let found = hashed.map_or(Ok(RowMatch::Missing), |(id, digest)| keys.compare(id, digest))?;
-                let held_in = hashed.map(|(id, _)| keys.partition(id)).transpose()?.flatten();
-                let other_partition = held_in.filter(|old| *old != self.applier.publisher.partition_of(&record));
-                if other_partition.is_some() && !self.applier.job.spec.accepts(Risk::MovedKeys) {
-                    let topic = member.owner.topic.clone();
-                    return Err(FormatError::MisplacedKeys { topic }.diagnostic(self.applier.sink).into());
+            for (row, vacated) in self.differing_rows(index, chunk.table, rows)? {
+                let row = std::slice::from_ref(row);
+                self.applier
+                    .publisher
+                    .encode(|encoder, out| encoder.chunk(chunk.table, row, ChunkPosition::default(), &source, out))?;
+                if let Some(partition) = vacated {
+                    self.vacate(index, partition, &source).await?;
                 }
-                if !member.publishes(found) {
-                    continue;
-                }
-                if let Some(old) = other_partition.filter(|_| member.vacates_partitions()) {
-                    vacated.push((old, record.clone()));
-                }
-                self.applier.publisher.queued().push(record);
+                copy.resync.written += 1;
+                self.applier.group.rows += 1;
             }
-            let topic = member.owner.topic.as_str().into();
-            for (partition, record) in vacated {
-                let value = record.value.unwrap_or_default();
-                let change = stored::read(self.applier.sink.records.format, record.key.as_deref(), Some(&value)).pop();
-                let Some(RecordContent::Row { row, .. }) = change.map(|change| change.content) else {
-                    continue;
-                };
-                let delete = deletion(&self.applier.sink.records, &value, row.get(), &source);
-                send_deletion(self.applier.owner.producer(), &topic, partition, record.key.clone(), delete).await?;
-            }
-            let published = self.applier.publisher.queued().len() as u64;
-            copy.resync.written += published;
-            self.applier.group.rows += published;
             self.applier.send().await?;
         }
         copy.cursor.clone_from(&chunk.high);
@@ -130,6 +106,52 @@ impl Reconciler<'_, '_> {
         self.applier.commit_copies(&[copy]).await?;
         self.end_comparison_if_due();
         Ok(())
+    }
+
+    /// Returns the rows that a member publishes, each with the partition, if any, that it must leave.
+    fn differing_rows<'c>(
+        &mut self,
+        index: usize,
+        table: SchemaId,
+        rows: &'c [Row],
+    ) -> Result<Vec<(&'c Row, Option<u32>)>, KafkaError> {
+        let KafkaApplier {
+            round,
+            publisher,
+            job,
+            sink,
+            ..
+        } = &mut *self.applier;
+        let round = round.as_ref().expect("only a round has chunks");
+        let (member, mut keys) = (&round.members[index], round.fold.keys());
+        let hasher = keys.hasher();
+        let summaries = publisher.summarize(table, rows, |row| (hasher.bare_row(&member.owner, row), row.partition_hash))?;
+        let mut differing = Vec::new();
+        for (row, ((id, digest), hash)) in rows.iter().zip(summaries) {
+            let found = keys.compare(id, digest)?;
+            let topic = &member.owner.topic;
+            let other_partition = keys.partition(id)?.filter(|old| *old != publisher.partition_of(topic, hash));
+            if other_partition.is_some() && !job.spec.accepts(Risk::MovedKeys) {
+                return Err(FormatError::MisplacedKeys { topic: topic.clone() }.diagnostic(sink).into());
+            }
+            if member.publishes(found) {
+                differing.push((row, other_partition.filter(|_| member.vacates_partitions())));
+            }
+        }
+        Ok(differing)
+    }
+
+    /// Deletes the row that was queued last in the partition where a member's topic has it now.
+    async fn vacate(&mut self, index: usize, partition: u32, source: &RecordSource<'_>) -> Result<(), KafkaError> {
+        let record = self.applier.publisher.last_queued().expect("a copied row has a record");
+        let (key, value) = (record.key.clone(), record.value.clone().unwrap_or_default());
+        let change = stored::read(self.applier.sink.records.format, key.as_deref(), Some(&value)).pop();
+        let Some(RecordContent::Row { row, .. }) = change.map(|change| change.content) else {
+            return Ok(());
+        };
+        let delete = deletion(&self.applier.sink.records, &value, row.get(), source);
+        let topic = self.current_round().members[index].owner.topic.as_str().into();
+        send_deletion(self.applier.owner.producer(), &topic, partition, key, delete).await
     }
 
     /// Folds the newest records of one topic, so that no chunk has to wait for much.

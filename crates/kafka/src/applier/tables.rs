@@ -10,7 +10,7 @@ use itertools::Itertools;
 use peer_replication::ddl::DdlAction;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
 use peer_replication::job::backlog::UpdateGap;
-use peer_replication::job::{JobSpec, Risk, SinkSpec};
+use peer_replication::job::{JobSpec, Risk};
 use peer_replication::redactable;
 use peer_replication::stream::{CopyPlan, CopyRow, Ddl, DdlKind, DdlResolution, DdlStep, Progress, ScopeChange, TransactionId};
 use peer_schema::sql::name::TableName;
@@ -23,6 +23,7 @@ use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
 use crate::format::record::{RecordSource, SchemaEvent};
 use crate::format::row_owner::RowOwner;
+use crate::inherited::{has_open_encoding, require_continuity};
 use crate::meta_topic::now_us;
 use crate::owner::FencedWriter;
 use crate::publisher::Publisher;
@@ -67,6 +68,7 @@ impl KafkaApplier<'_> {
         first.scope = Some(Box::new(self.job.spec.scope()));
         self.open_publisher(&first.tables, &WrittenTopics::new(), &self.job.spec.accept)
             .await?;
+        self.check_inherited_topics(&first).await?;
         let former = self.owner.stored_tables()?;
         let mut ledger = self.owner.ledger().clone();
         ledger.succeed(&former, self.sink.records.clone(), &first);
@@ -237,6 +239,10 @@ impl KafkaApplier<'_> {
                 .entry(topic)
                 .and_modify(|topic| topic.has_foreign_records = true);
         }
+        // A job that ends with its copy promises nothing about later events.
+        if ledger.encoding.is_none() && !self.job.ends_with_copy(self.owner.progress()) {
+            ledger.topics.values_mut().for_each(|topic| topic.is_unchecked = true);
+        }
         ledger.source = Some(self.owner.progress().source_uuid.clone());
         let recorded = ledger.encoding.replace(self.sink.records.clone());
         let recorded = recorded.unwrap_or_else(|| self.sink.records.clone());
@@ -301,7 +307,7 @@ impl KafkaApplier<'_> {
         let (meter, progress, ledger) = (self.report.meter(), self.owner.progress(), self.owner.ledger());
         meter.set_topics(
             ledger.pending_removals(),
-            stale_tables(progress, ledger),
+            stale_tables(self.sink, progress, ledger),
             ledger.exceptions(self.sink),
         );
         meter.scope(progress.scope.as_deref());
@@ -395,15 +401,24 @@ impl KafkaApplier<'_> {
             .collect()
     }
 
+    /// Fails if a table that starts without a copy cannot continue another writer's records.
+    async fn check_inherited_topics(&self, first: &Progress) -> Result<(), KafkaError> {
+        let Some(client) = self.client else { return Ok(()) };
+        let copied: BTreeSet<_> = first.copy.iter().map(|row| &row.table).collect();
+        let is_known = |topic: &String| {
+            let recorded = self.owner.ledger().topics.get(topic).map(|topic| topic.id);
+            recorded == self.publisher.identities().get(topic).map(|(id, _)| *id)
+        };
+        let is_inherited = |table: &&TableSchema| !copied.contains(&table.name) && !is_known(&self.topic_of(table));
+        let tables = first.tables.iter().filter(is_inherited).collect_vec();
+        require_continuity(client, &self.job.spec, self.sink, &tables).await
+    }
+
     /// Fails if the job has lost the record of its encoding, and its definition leaves open how these tables were written.
     fn require_known_encoding(&self, tables: &[TableSchema], ledger: &Ledger) -> Result<(), KafkaError> {
-        let SinkSpec::Kafka(defined) = &self.job.spec.sink.kind else {
-            return Ok(());
-        };
-        let former = Ledger::default().resolve(&defined.records, false);
         let is_open = |table: &&TableSchema| {
             ledger.topic(&self.topic_of(table)).has_foreign_records
-                && Encoder::form_of(&former, table).ok() != Encoder::form_of(&self.sink.records, table).ok()
+                && has_open_encoding(&self.job.spec, &self.sink.records, table)
         };
         let Some(table) = tables.iter().find(is_open).filter(|_| self.owner.ledger().encoding.is_none()) else {
             return Ok(());
@@ -478,6 +493,7 @@ impl KafkaApplier<'_> {
         {
             topic.has_foreign_records &= filtered.contains(name);
             topic.keeps_rows &= keeps_rows;
+            topic.is_unchecked = false;
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use krafka::CloseOptions;
-use krafka::admin::{OffsetSpec, TopicPartition};
+use krafka::admin::{ListOffsetsOptions, OffsetSpec, TopicPartition};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
 use tokio::time::sleep;
 
@@ -33,6 +33,20 @@ pub(crate) struct FetchedRecord {
 impl KafkaClient {
     /// Returns the extent of each topic that exists. It includes everything that was acknowledged before the call.
     pub(crate) async fn extents(&self, names: &[String]) -> Result<BTreeMap<String, TopicExtent>, ClientError> {
+        self.list_extents(names, ListOffsetsOptions::default()).await
+    }
+
+    /// Like `extents`, but each partition ends before its first open transaction, so that reading it never waits.
+    pub(crate) async fn committed_extents(&self, names: &[String]) -> Result<BTreeMap<String, TopicExtent>, ClientError> {
+        self.list_extents(names, ListOffsetsOptions::default().read_committed(true))
+            .await
+    }
+
+    async fn list_extents(
+        &self,
+        names: &[String],
+        options: ListOffsetsOptions,
+    ) -> Result<BTreeMap<String, TopicExtent>, ClientError> {
         call("find the offsets of topics", CALL_TIMEOUT, async {
             let mut extents = BTreeMap::<String, TopicExtent>::new();
             if names.is_empty() {
@@ -41,7 +55,7 @@ impl KafkaClient {
             let partitions = partitions_of(&self.existing_topics(names).await?);
             let ask = |spec| {
                 let questions: Vec<_> = partitions.iter().map(|place| (place.clone(), spec)).collect();
-                self.admin.list_offsets(questions, Default::default())
+                self.admin.list_offsets(questions, options.clone())
             };
             let (mut starts, mut ends) = tokio::try_join!(ask(OffsetSpec::Earliest), ask(OffsetSpec::Latest))?;
             for place in &partitions {

@@ -6,9 +6,8 @@ use std::num::NonZeroU128;
 use peer_replication::job::kafka::RecordFormat;
 use twox_hash::XxHash64;
 
-use crate::format::record::Record;
+use crate::format::bare_row::BareRow;
 use crate::format::row_owner::RowOwner;
-use crate::format::stored::{self, JsonFields, RecordContent};
 
 /// The hash of a topic's name and a record key.
 pub(crate) type KeyId = NonZeroU128;
@@ -26,25 +25,16 @@ impl RecordHasher {
     }
 
     /// The digest does not depend on the order of the columns. An absent column equals one that is NULL.
-    pub(crate) fn row(self, owner: &RowOwner, fields: &JsonFields<'_>) -> u64 {
-        let compared = fields
-            .iter()
-            .filter(|(name, value)| value.get() != "null" && !owner.commit_times.contains(name));
-        compared.fold(0, |sum, (name, value)| {
-            hash_pair(self.salt, name, value.get().as_bytes()).wrapping_add(sum)
+    pub(crate) fn row<'a>(self, owner: &RowOwner, fields: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
+        let compared = fields.filter(|(name, json)| *json != "null" && owner.commit_times.iter().all(|time| time != name));
+        compared.fold(0, |sum, (name, json)| {
+            hash_pair(self.salt, name, json.as_bytes()).wrapping_add(sum)
         })
     }
 
-    /// Returns the key and the digest of a record that the encoder has made for a row; `None` if it has no key.
-    pub(crate) fn record(self, owner: &RowOwner, record: &Record) -> Option<(KeyId, u64)> {
-        let change = stored::read(self.format, record.key.as_deref(), record.value.as_deref()).pop()?;
-        let RecordContent::Row { row, .. } = change.content else {
-            return None;
-        };
-        Some((
-            self.key(&owner.topic, &change.key),
-            self.row(owner, &stored::fields(row.get())),
-        ))
+    /// Returns the key and the digest that the fold would have for a row's record.
+    pub(crate) fn bare_row(self, owner: &RowOwner, row: &BareRow) -> (KeyId, u64) {
+        (self.key(&owner.topic, &row.key), self.row(owner, row.fields()))
     }
 }
 

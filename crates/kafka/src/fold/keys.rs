@@ -366,7 +366,8 @@ impl FoldedKeys {
         let digest = if record.is_shortened {
             SHORTENED
         } else {
-            self.hasher.row(&self.owners[number].rows, &fields)
+            let fields = fields.iter().map(|(name, json)| (&**name, json.get()));
+            self.hasher.row(&self.owners[number].rows, fields)
         };
         Some((number, digest))
     }

@@ -12,6 +12,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hash64;
 use peer_schema::table::{SchemaId, TableSchema};
 
+use crate::format::bare_row::BareRow;
 use crate::format::canal::CanalEnvelope;
 use crate::format::debezium::envelope::DebeziumEnvelope;
 use crate::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
@@ -99,7 +100,7 @@ impl Encoder {
     fn form(&self) -> TableForm {
         let (table, format) = (&self.tables[0], &self.output.format);
         let columns: Vec<_> = table.columns().iter().map(|column| format.column_form(column)).collect();
-        let field = |at: &usize| serde_json::from_slice(format.field_name(table, *at).as_bytes()).unwrap_or_default();
+        let field = |at: &usize| format.field(table, *at);
         let key = || {
             let fields = table
                 .key()
@@ -270,6 +271,28 @@ impl Encoder {
         Ok(())
     }
 
+    /// Returns the result of `summarize` for each of these rows of a table with a key.
+    ///
+    /// # Errors
+    /// A row is damaged, or its record would not hold one of its values.
+    pub(crate) fn summarize<T>(
+        &mut self,
+        table: SchemaId,
+        rows: &[Row],
+        summarize: impl Fn(&BareRow) -> T,
+    ) -> Result<Vec<T>, FormatError> {
+        let (table, output) = (table_of(&self.tables, table)?, &mut self.output);
+        let mut bare = BareRow::new(&*output.format, table);
+        let summary = |row| {
+            let row = table.split(row)?;
+            output.check_values(table, &row, false)?;
+            let written = bare.write(&mut output.rows, &*output.format, table, &row);
+            written.map_err(|error| table.corrupt_row(error))?;
+            Ok(summarize(&bare))
+        };
+        rows.iter().map(summary).collect()
+    }
+
     /// Appends the records of a DDL statement. For a TRUNCATE, the caller must also call `truncate`.
     ///
     /// # Errors
@@ -360,10 +383,9 @@ impl Output {
     }
 
     /// Fails if the record would not hold one of the row's values. A delete needs only its key.
-    fn check_values(&self, event: &DataEvent<'_>) -> Result<(), FormatError> {
-        let is_delete = matches!(event.operation, DataOperation::Delete { .. });
-        for (at, (column, raw)) in event.table.columns().iter().zip(event.row).enumerate() {
-            let is_in_key = event.table.key().contains(&at);
+    fn check_values(&self, table: &RecordTable, row: &RawValues<'_>, is_delete: bool) -> Result<(), FormatError> {
+        for (at, (column, raw)) in table.columns().iter().zip(row).enumerate() {
+            let is_in_key = table.key().contains(&at);
             let Some(raw) = raw.filter(|_| is_in_key || !is_delete) else {
                 continue;
             };
@@ -374,7 +396,7 @@ impl Output {
             };
             if let Some(loss) = loss.filter(|loss| self.refused.contains(&loss.risk(is_in_key))) {
                 return Err(FormatError::InexactValue {
-                    table: event.table.name().clone(),
+                    table: table.name().clone(),
                     column: column.name().to_owned(),
                     loss,
                     is_in_key,
@@ -385,7 +407,11 @@ impl Output {
     }
 
     fn row(&mut self, event: &DataEvent<'_>, out: &mut Vec<Record>) -> Result<(), FormatError> {
-        self.check_values(event)?;
+        self.check_values(
+            event.table,
+            event.row,
+            matches!(event.operation, DataOperation::Delete { .. }),
+        )?;
         let bytes_max = self.topics.bytes_max(event.table.topic());
         let record = self.rows.record(&*self.format, event, bytes_max);
         let record = record.map_err(|error| event.table.corrupt_row(error))?;

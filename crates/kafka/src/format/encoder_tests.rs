@@ -14,6 +14,7 @@ use strum::VariantArray;
 use super::*;
 use crate::format::partition::partition_hash;
 use crate::format::placement::check_record;
+use crate::format::stored::{self, RecordContent};
 
 const ID: SchemaId = SchemaId(0);
 
@@ -423,6 +424,44 @@ proptest! {
     }
 }
 
+#[test]
+fn bare_row_has_what_a_consumer_reads_from_the_record() {
+    let mut table = table();
+    table.columns[0].name = "Größe \"1\"\n".into();
+    let rows = [
+        row((1, "a\"\u{1f}é")),
+        RowLayout::new(&table).build(&[Some(&[2]), None]).unwrap(),
+    ];
+    for format in RecordFormat::VARIANTS {
+        let mut adjusted = spec(*format);
+        (adjusted.debezium.schemas, adjusted.debezium.names) = (true, NameAdjustment::Avro);
+        for spec in [spec(*format), adjusted] {
+            let mut encoder = Encoder::new(&spec, std::slice::from_ref(&table)).unwrap();
+            let mut records = Vec::new();
+            encoder
+                .chunk(ID, &rows, ChunkPosition::default(), &source(), &mut records)
+                .unwrap();
+            let read = |record: &Record| {
+                let change = stored::read(*format, record.key.as_deref(), record.value.as_deref())
+                    .pop()
+                    .unwrap();
+                let RecordContent::Row { row, .. } = change.content else {
+                    panic!("{change:?}")
+                };
+                let fields = stored::fields(row.get()).into_iter();
+                let fields: Vec<_> = fields.map(|(name, json)| format!("{name}={json}")).collect();
+                (change.key.to_vec(), record.partition_hash, fields)
+            };
+            let bare = |row: &BareRow| {
+                let fields = row.fields().map(|(name, json)| format!("{name}={json}"));
+                (row.key.to_vec(), row.partition_hash, fields.collect::<Vec<_>>())
+            };
+            let expected: Vec<_> = records.iter().map(read).collect();
+            assert_eq!(encoder.summarize(ID, &rows, bare).unwrap(), expected);
+        }
+    }
+}
+
 /// Checks the records that `writer` gives 20 rows in six partitions against the placement of `job`.
 fn take_over(writer: &RecordSpec, job: &RecordSpec) -> Result<(), FormatError> {
     let rows: Vec<Row> = (0..20).map(|id| row((id, &format!("v{id}")))).collect();
@@ -463,6 +502,21 @@ fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
         check(TableSchema { key: None, ..table() }, r#"{"c0":1}"#, Some(insert)),
         other_keys
     );
+}
+
+#[test]
+fn placement_refuses_every_other_format() {
+    let other_format = Err(FormatError::InheritedFormat { table: table().name });
+    for job in RecordFormat::VARIANTS {
+        for writer in RecordFormat::VARIANTS.iter().filter(|writer| *writer != job) {
+            assert_eq!(take_over(&spec(*writer), &spec(*job)), other_format);
+        }
+        let placements = &Encoder::placements(&spec(*job), &[table()]).unwrap()["p.s.t"];
+        assert_eq!(
+            check_record(*job, placements, None, Some(b"\x08\x07"), |_| true),
+            other_format
+        );
+    }
 }
 
 #[test]

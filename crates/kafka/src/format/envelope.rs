@@ -67,6 +67,11 @@ pub(crate) trait Envelope: Debug + Send + Sync {
         table.columns()[at].json_name()
     }
 
+    /// Like `field_name`, as a consumer reads it.
+    fn field(&self, table: &RecordTable, at: usize) -> String {
+        serde_json::from_slice(self.field_name(table, at).as_bytes()).unwrap_or_default()
+    }
+
     /// Writes the values of some columns with commas between them.
     fn write_list(
         &self,

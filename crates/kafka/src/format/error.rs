@@ -81,6 +81,10 @@ pub enum FormatError {
     #[error("an earlier writer has used another format in the topic of table {table}, so no consumer can read both")]
     InheritedFormat { table: TableName },
     #[error(
+        "the topic of table {table} has an earlier writer's records, and the job does not say how their numbers and times are encoded"
+    )]
+    InheritedEncoding { table: TableName },
+    #[error(
         "an earlier writer has put the rows of table {table} in other partitions, so consumers may read changes out of order"
     )]
     InheritedPartitions { table: TableName },
@@ -155,6 +159,9 @@ impl FormatError {
             Self::InheritedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job(
                 "match that writer's keys with `key_columns` in [sink], or `schemas` and `compat` in [sink.debezium]",
             )),
+            Self::InheritedEncoding { .. } => Action::edit_job(
+                "in [sink.debezium], set `compat` for Debezium's default encodings, or else `decimal`, `unsigned` and `time`",
+            ),
             Self::InheritedFormat { .. } | Self::InheritedPartitions { .. } => {
                 Risk::MovedKeys.or_accept(Action::edit_job("change `topic_prefix` in [sink]"))
             }

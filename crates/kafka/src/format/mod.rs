@@ -3,6 +3,7 @@
 //! `encoder` is the entry point, and handles what is common to all formats: topic, partition, order and size limit. Each
 //! format is an `envelope::Envelope`.
 
+pub(crate) mod bare_row;
 mod canal;
 mod column;
 mod debezium;

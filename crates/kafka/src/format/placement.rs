@@ -1,6 +1,6 @@
 //! Decides whether a record from another writer has the format, the key and the partition that the job would give its row.
 //!
-//! Like `stored`, it compares JSON text and decodes no value, so it does not notice a key value in another encoding.
+//! Like `stored`, it compares JSON text and decodes no value, so the job must state the encoding of values (see `inherited`).
 
 use itertools::Itertools;
 use peer_replication::job::kafka::RecordFormat;
@@ -39,7 +39,7 @@ impl RowPlacement {
                 .write_key(table, &vec![None; table.columns().len()], &mut key)
                 .map_err(|error| table.corrupt_row(error))?;
         }
-        let field = |at: &usize| serde_json::from_slice(envelope.field_name(table, *at).as_bytes()).unwrap_or_default();
+        let field = |at: &usize| envelope.field(table, *at);
         Ok(Self {
             table: table.name().clone(),
             blank_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
@@ -86,6 +86,12 @@ pub(crate) fn check_record(
     value: Option<&[u8]>,
     is_here: impl Fn(u32) -> bool,
 ) -> Result<(), FormatError> {
+    if let [first, ..] = placements
+        && value.is_some_and(|value| !stored::has_format(format, value))
+    {
+        let table = first.table.clone();
+        return Err(FormatError::InheritedFormat { table });
+    }
     for change in stored::read(format, key, value) {
         let key = key.unwrap_or_default();
         match (change.content, format, placements) {

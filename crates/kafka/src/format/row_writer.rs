@@ -81,7 +81,8 @@ impl RowRecordWriter {
         })
     }
 
-    fn route(
+    /// Returns a row's record key, and the hash that selects its partition.
+    pub(super) fn route(
         &mut self,
         format: &dyn Envelope,
         table: &RecordTable,

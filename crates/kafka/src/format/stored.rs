@@ -36,15 +36,22 @@ pub(crate) enum RecordContent<'a> {
 }
 
 /// The fields of a JSON object, in their order.
-pub(crate) type JsonFields<'a> = Vec<(String, &'a RawValue)>;
+pub(crate) type JsonFields<'a> = Vec<(Cow<'a, str>, &'a RawValue)>;
+
+/// Unlike a bare `Cow`, it borrows a name that has no escapes.
+#[derive(Deserialize)]
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Returns the fields of an object; none for any other JSON.
 pub(crate) fn fields(object: &str) -> JsonFields<'_> {
-    read_entries(&mut serde_json::Deserializer::from_str(object), "an object").unwrap_or_default()
+    let entries = read_entries(&mut serde_json::Deserializer::from_str(object), "an object").unwrap_or_default();
+    entries.into_iter().map(|(FieldName(name), value)| (name, value)).collect()
 }
 
 /// Returns the changes of a record. There are none if it has no key, and several in a message of Canal with several rows.
 pub(crate) fn read<'a>(format: RecordFormat, key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Vec<KeyRecord<'a>> {
+    // One check of the whole value is faster than the parser's check of each string.
+    let value = value.map(|value| str::from_utf8(value).unwrap_or_default());
     let content = match (format, value) {
         (RecordFormat::CanalJson, _) => return value.and_then(canal_changes).unwrap_or_default(),
         (_, None) => Some(RecordContent::Delete),
@@ -56,6 +63,17 @@ pub(crate) fn read<'a>(format: RecordFormat, key: Option<&'a [u8]>, value: Optio
         content: content.unwrap_or(RecordContent::Other),
     };
     key.map(change).into_iter().collect()
+}
+
+/// Whether a record's value has the fields by which this format is known, whatever the record is about.
+pub(crate) fn has_format(format: RecordFormat, value: &[u8]) -> bool {
+    let fields = fields(str::from_utf8(value).unwrap_or_default());
+    let has = |wanted: &str| fields.iter().any(|(name, _)| name == wanted);
+    match format {
+        RecordFormat::DebeziumJson => has("source") || has("payload"),
+        RecordFormat::CanalJson => has("isDdl"),
+        RecordFormat::MaxwellJson => has("database") && has("type") && !has("isDdl"),
+    }
 }
 
 #[derive(Deserialize)]
@@ -73,8 +91,8 @@ struct DebeziumSource {
     table: String,
 }
 
-fn debezium_content(value: &[u8]) -> Option<RecordContent<'_>> {
-    let mut value: DebeziumValue<'_> = serde_json::from_slice(value).ok()?;
+fn debezium_content(value: &str) -> Option<RecordContent<'_>> {
+    let mut value: DebeziumValue<'_> = serde_json::from_str(value).ok()?;
     let value = value.payload.take().map_or(value, |payload| *payload);
     match (value.op?, value.source?) {
         ('d', _) => Some(RecordContent::Delete),
@@ -98,8 +116,8 @@ struct FlatValue<'a, Data> {
     key_names: Option<Vec<String>>,
 }
 
-fn maxwell_content(value: &[u8]) -> Option<RecordContent<'_>> {
-    let value: FlatValue<'_, &RawValue> = serde_json::from_slice(value).ok()?;
+fn maxwell_content(value: &str) -> Option<RecordContent<'_>> {
+    let value: FlatValue<'_, &RawValue> = serde_json::from_str(value).ok()?;
     match value.kind {
         "delete" => Some(RecordContent::Delete),
         "insert" | "update" | "bootstrap-insert" => Some(RecordContent::Row {
@@ -110,17 +128,14 @@ fn maxwell_content(value: &[u8]) -> Option<RecordContent<'_>> {
     }
 }
 
-fn canal_changes(value: &[u8]) -> Option<Vec<KeyRecord<'_>>> {
-    let value: FlatValue<'_, Vec<&RawValue>> = serde_json::from_slice(value).ok()?;
+fn canal_changes(value: &str) -> Option<Vec<KeyRecord<'_>>> {
+    let value: FlatValue<'_, Vec<&RawValue>> = serde_json::from_str(value).ok()?;
     let names = value.key_names.as_ref().filter(|names| !names.is_empty())?;
     let change = |row| {
         let columns = fields(RawValue::get(row));
-        let mut key = JsonWriter::default();
-        key.value(&value.database).separate().value(&value.table);
-        for name in names {
-            let (_, found) = columns.iter().find(|(column, _)| column == name)?;
-            key.escaped_name(name).raw(found.get());
-        }
+        let field = |name| columns.iter().find(|(column, _)| column == name);
+        let key_fields = names.iter().map(|name| Some((name.as_str(), field(name)?.1.get())));
+        let key = canal_key(&value.database, &value.table, key_fields.collect::<Option<Vec<_>>>()?);
         let content = match value.kind {
             "DELETE" => RecordContent::Delete,
             "INSERT" | "UPDATE" => RecordContent::Row {
@@ -130,11 +145,21 @@ fn canal_changes(value: &[u8]) -> Option<Vec<KeyRecord<'_>>> {
             _ => return None,
         };
         Some(KeyRecord {
-            key: key.as_bytes().to_vec().into(),
+            key: Vec::from(key).into(),
             content,
         })
     };
     value.data.iter().copied().map(change).collect()
+}
+
+/// Returns what stands for the record key in Canal's format. `fields` are the names of the key's columns, with their JSON.
+pub(super) fn canal_key<'a>(schema: &str, table: &str, fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Bytes {
+    let mut key = JsonWriter::default();
+    key.value(schema).separate().value(table);
+    for (name, json) in fields {
+        key.escaped_name(name).raw(json);
+    }
+    key.into_bytes()
 }
 
 /// The records that delete a key, apart from the key itself.
@@ -204,7 +229,7 @@ fn edited(object: &str, edit: impl Fn(&str, &str) -> Option<JsonWriter>) -> Json
     JsonWriter::object(|json| {
         for (name, old) in fields(object) {
             if let Some(new) = edit(&name, old.get()) {
-                json.escaped_name(&name).value(&new);
+                json.escaped_name(&*name).value(&new);
             }
         }
     })

@@ -33,6 +33,8 @@ impl Ledger {
         let archives: BTreeSet<&String> = archives.map(|table| &table.rows.owner.topic).collect();
         for (name, topic) in &mut self.topics {
             topic.has_foreign_records |= !has_same_source || archives.contains(name);
+            // The new job reconciles the rows of its predecessor.
+            topic.is_unchecked = false;
         }
     }
 

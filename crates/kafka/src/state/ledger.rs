@@ -40,6 +40,9 @@ pub(crate) struct TopicState {
     /// Whether the job has skipped a `TRUNCATE` or a `DROP` in order to keep the topic's rows.
     pub keeps_rows: bool,
     pub accepts_missing_deletes: bool,
+    /// Whether the job wrote the topic before format 7, when it did not reconcile, and no operator has requested that since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
 }
 
 /// A table that was dropped or renamed, and whose keys are still in its topic.
@@ -134,6 +137,11 @@ impl Ledger {
 
     pub(crate) fn accepts_missing_deletes(&self, sink: &KafkaSink, topic: &str) -> bool {
         sink.is_stdout || sink.lists_missing_deletes(topic) || self.topic(topic).accepts_missing_deletes
+    }
+
+    /// Whether the topic of a job that has started may have missed an event before format 7.
+    pub(crate) fn is_unchecked(&self, sink: &KafkaSink, topic: &str) -> bool {
+        (self.encoding.is_none() || self.topic(topic).is_unchecked) && !self.accepts_missing_deletes(sink, topic)
     }
 
     /// Remembers the topics that the job's definition lists, and gives up their stale deletes.

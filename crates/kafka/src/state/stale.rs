@@ -1,17 +1,24 @@
-//! The problem that status reports while a job has given up a reconciliation (docs/errors/PEER1514.md).
+//! The problem that status reports while a topic waits for `peer resync` (docs/errors/PEER1514.md).
+
+use std::collections::BTreeSet;
 
 use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::job::kafka::KafkaSink;
 use peer_replication::stream::Progress;
+use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
 
 use crate::state::ledger::Ledger;
 
 const NAMED_MAX: usize = 20;
 
 /// Returns why the job is not up to date; `None` if no table is stale.
-pub(crate) fn stale_tables(progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
-    let present = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
-    let present: Vec<String> = present.map(|row| row.table.to_string()).collect();
+pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
+    let unchecked = unchecked_tables(sink, progress, ledger);
+    let given_up = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
+    let present = given_up.map(|row| &row.table).chain(unchecked.iter().copied());
+    let present: Vec<String> = present.map(ToString::to_string).unique().collect();
     let removed = ledger.removed.iter().filter(|table| table.is_stale);
     let removed: Vec<String> = removed
         .map(|table| format!("the former table {}", table.owner.table))
@@ -27,12 +34,65 @@ pub(crate) fn stale_tables(progress: &Progress, ledger: &Ledger) -> Option<Diagn
     }
     options.push("--yes");
     let more = if count > NAMED_MAX { " and others" } else { "" };
-    let sentence = format!(
-        "consumers may have outdated rows of {}{more}. The repair needs your consent, because the job has not followed \
-         all of these rows, or they exceed `auto_resync_rows`",
-        present.iter().chain(&removed).take(NAMED_MAX).join(", ")
-    );
-    let fix = Action::job_command("resync", &options)
-        .note("This publishes the rows that differ, and deletes the keys that the source lacks.");
+    let (reason, alternative) = if unchecked.len() == count {
+        (
+            "Before its upgrade, the job published no rows for a TRUNCATE, a swap or an ALTER TABLE",
+            " To leave a topic as it is, list it in `missing_deletes`.",
+        )
+    } else {
+        (
+            "The repair needs your consent, because the job has not followed all of these rows, or they exceed `auto_resync_rows`",
+            "",
+        )
+    };
+    let names = present.iter().chain(&removed).take(NAMED_MAX).join(", ");
+    let sentence = format!("consumers may have outdated rows of {names}{more}. {reason}");
+    let fix = Action::job_command("resync", &options).note(format!(
+        "This publishes the rows that differ, and deletes the keys that the source lacks.{alternative}"
+    ));
     Some(Diagnostic::stating(ErrorCode::KafkaStaleTable, "Kafka", sentence, fix))
+}
+
+/// Returns all tables of each unchecked topic that consumers can fold, because only a request for all of them checks it.
+fn unchecked_tables<'a>(sink: &KafkaSink, progress: &'a Progress, ledger: &Ledger) -> Vec<&'a TableName> {
+    let topic_of = |table: &TableSchema| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
+    let keyed = progress.tables.iter().filter(|table| table.key.is_some());
+    let topics: BTreeSet<String> = keyed.map(topic_of).filter(|topic| ledger.is_unchecked(sink, topic)).collect();
+    let tables = progress.tables.iter().filter(|table| topics.contains(&topic_of(table)));
+    tables.map(|table| &table.name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use peer_schema::fixtures::table_with_key;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn topic_from_before_format_7_is_stale_unless_it_has_no_keys_or_is_accepted() {
+        let is_stale = |table: TableSchema, has_encoding: bool, is_unchecked, accepted: &[&str]| {
+            let sink: KafkaSink =
+                serde_json::from_value(json!({"meta_topic": "m", "topic_prefix": "p", "missing_deletes": accepted})).unwrap();
+            let mut ledger = Ledger {
+                encoding: has_encoding.then(|| sink.records.clone()),
+                ..Ledger::default()
+            };
+            ledger.topics.entry("p.s.t".into()).or_default().is_unchecked = is_unchecked;
+            let progress = Progress {
+                tables: vec![table],
+                ..Progress::default()
+            };
+            stale_tables(&sink, &progress, &ledger).is_some()
+        };
+        let keyless = TableSchema {
+            key: None,
+            ..table_with_key()
+        };
+        assert!(is_stale(table_with_key(), false, false, &[]));
+        assert!(is_stale(table_with_key(), true, true, &["p.s.u"]));
+        assert!(!is_stale(table_with_key(), true, false, &[]));
+        assert!(!is_stale(table_with_key(), true, true, &["p.s.t"]));
+        assert!(!is_stale(keyless, true, true, &[]));
+    }
 }

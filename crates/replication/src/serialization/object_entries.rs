@@ -5,21 +5,21 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 
 /// Reads the entries of an object. `expected` describes the object in the error for a value of another type.
-pub fn read_entries<'de, D: Deserializer<'de>, V: Deserialize<'de>>(
+pub fn read_entries<'de, D: Deserializer<'de>, K: Deserialize<'de>, V: Deserialize<'de>>(
     deserializer: D,
     expected: &'static str,
-) -> Result<Vec<(String, V)>, D::Error> {
+) -> Result<Vec<(K, V)>, D::Error> {
     let entries = Vec::new();
     deserializer.deserialize_map(EntryVisitor { expected, entries })
 }
 
-struct EntryVisitor<V> {
+struct EntryVisitor<K, V> {
     expected: &'static str,
-    entries: Vec<(String, V)>,
+    entries: Vec<(K, V)>,
 }
 
-impl<'de, V: Deserialize<'de>> Visitor<'de> for EntryVisitor<V> {
-    type Value = Vec<(String, V)>;
+impl<'de, K: Deserialize<'de>, V: Deserialize<'de>> Visitor<'de> for EntryVisitor<K, V> {
+    type Value = Vec<(K, V)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.expected)
