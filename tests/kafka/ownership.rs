@@ -162,6 +162,18 @@ fn p24_job_checks_the_takeover_of_a_shard_when_it_starts() {
 
 #[test]
 #[ignore = "needs Kafka"]
+fn p24_takeover_that_fails_at_its_start_recovers_with_the_writers_keys() {
+    let schemas = "debezium.schemas = true";
+    let cluster = with_earlier_writer("latekeys", schemas);
+    cluster.cli(&["submit", &cluster.kafka_job_file(""), "--no-check"]);
+    PrintedFix::await_for(&cluster, "PEER1508")
+        .edit("`schemas`", cluster.kafka_job_file(schemas))
+        .recover(&cluster);
+    assert_eq!(cluster.job_command("verify")["verdict"], "equal");
+}
+
+#[test]
+#[ignore = "needs Kafka"]
 fn p24_takeover_must_state_the_encoding_of_values() {
     let mut cluster = with_shards("otherdates", "table = 'days'");
     cluster.on_source(&[

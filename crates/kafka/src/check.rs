@@ -213,7 +213,7 @@ impl ClusterCheck<'_> {
         let tables: Vec<_> = described.iter().filter(|table| is_inherited(&table.name)).collect();
         let sampled = timeout(
             SAMPLE_TIMEOUT,
-            inherited::require_continuity(client, spec, self.sink, &tables),
+            inherited::require_continuity(client, spec, self.sink, &tables, FormatError::diagnostic),
         )
         .await;
         let all = source.left_out + source.tables.iter().filter(|table| is_inherited(&table.target)).count();

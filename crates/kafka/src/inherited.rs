@@ -9,7 +9,7 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use itertools::Itertools;
 use peer_replication::check::{SourceFacts, TableFacts};
-use peer_replication::diagnostic::ErrorCode;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::kafka::{KafkaSink, RecordSpec};
 use peer_replication::job::{JobSpec, Risk, SinkSpec};
 use peer_schema::table::TableSchema;
@@ -26,12 +26,14 @@ use crate::state::ledger::Ledger;
 const SAMPLE_OFFSETS: i64 = 100;
 const CONCURRENT_READS: usize = 16;
 
-/// Fails unless the job would give the last rows in the topics of `tables` the same encoding, keys and partitions.
+/// Fails unless the job would give the last rows in the topics of `tables` the same encoding, keys and partitions. `explain` gives the
+/// diagnostic for a difference.
 pub(crate) async fn require_continuity(
     client: &KafkaClient,
     spec: &JobSpec,
     sink: &KafkaSink,
     tables: &[&TableSchema],
+    explain: fn(&FormatError, &KafkaSink) -> Diagnostic,
 ) -> Result<(), KafkaError> {
     let records = &sink.records;
     let topic_of = |table: &TableSchema| records.topic.render(&records.topic_prefix, table.target_name());
@@ -41,7 +43,7 @@ pub(crate) async fn require_continuity(
     let tables = tables.iter().filter(|table| extents.contains_key(&topic_of(table)));
     if let Some(table) = tables.clone().find(|table| has_open_encoding(spec, records, table)) {
         let table = table.target_name().clone();
-        return Err(FormatError::InheritedEncoding { table }.diagnostic(sink).into());
+        return Err(explain(&FormatError::InheritedEncoding { table }, sink).into());
     }
     if spec.accepts(Risk::MovedKeys) {
         return Ok(());
@@ -54,6 +56,7 @@ pub(crate) async fn require_continuity(
         let extent = &extents[topic];
         for (partition, offsets) in (0..).zip(extent).filter(|(_, offsets)| !offsets.is_empty()) {
             let sample = Sample {
+                explain,
                 topic,
                 partition,
                 partitions: extent.len() as u32,
@@ -103,6 +106,7 @@ async fn require_readable(client: &KafkaClient, topics: &[String]) -> Result<(),
 }
 
 struct Sample<'a> {
+    explain: fn(&FormatError, &KafkaSink) -> Diagnostic,
     topic: &'a str,
     partition: u32,
     partitions: u32,
@@ -116,7 +120,7 @@ impl Sample<'_> {
             let is_here = |hash| hash % self.partitions == self.partition;
             for FetchedRecord { key, value, .. } in records {
                 check_record(sink.records.format, placements, key.as_deref(), value.as_deref(), is_here)
-                    .map_err(|error| error.diagnostic(sink))?;
+                    .map_err(|error| (self.explain)(&error, sink))?;
             }
         }
         Ok(())

@@ -21,6 +21,7 @@ use tracing::info;
 use super::KafkaApplier;
 use crate::error::KafkaError;
 use crate::format::encoder::Encoder;
+use crate::format::error::FormatError;
 use crate::format::record::{RecordSource, SchemaEvent};
 use crate::format::row_owner::RowOwner;
 use crate::inherited::{has_open_encoding, require_continuity};
@@ -411,7 +412,7 @@ impl KafkaApplier<'_> {
         };
         let is_inherited = |table: &&TableSchema| !copied.contains(&table.name) && !is_known(&self.topic_of(table));
         let tables = first.tables.iter().filter(is_inherited).collect_vec();
-        require_continuity(client, &self.job.spec, self.sink, &tables).await
+        require_continuity(client, &self.job.spec, self.sink, &tables, FormatError::diagnostic_at_start).await
     }
 
     /// Fails if the job has lost the record of its encoding, and its definition leaves open how these tables were written.

@@ -141,7 +141,7 @@ impl Encoder {
         let has_place = |table: &&RecordTable| !table.key().is_empty() || spec.format == RecordFormat::DebeziumJson;
         for table in encoder.tables.iter().filter(has_place) {
             let topic = encoder.topics()[table.topic()].name.clone();
-            let placement = RowPlacement::new(&*encoder.output.format, table)?;
+            let placement = RowPlacement::new(&spec, &*encoder.output.format, table)?;
             placements.entry(topic).or_default().push(placement);
         }
         Ok(placements)

@@ -492,6 +492,10 @@ fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
     let other_format = Err(FormatError::InheritedFormat { table: table().name });
     let insert = r#"{"op":"c","after":{"c0":1},"source":{"db":"s","table":"t"}}"#;
     assert_eq!(check(table(), r#"{"c0":1}"#, None), Ok(()));
+    assert_eq!(
+        check(table(), r#"{"c0":1}"#, Some(r#"{"schema":null,"payload":null}"#)),
+        Ok(())
+    );
     assert_eq!(check(table(), r#"{"schema":{},"payload":{"c0":1}}"#, None), other_keys);
     assert_eq!(
         check(table(), r#"{"c0":1}"#, Some(r#"{"c0":1,"c1":"unwrapped"}"#)),
@@ -502,6 +506,20 @@ fn placement_notices_tombstones_other_formats_and_keys_of_a_keyless_table() {
         check(TableSchema { key: None, ..table() }, r#"{"c0":1}"#, Some(insert)),
         other_keys
     );
+}
+
+#[test]
+fn placement_checks_records_of_other_tables_only_in_a_topic_that_is_named_after_the_table() {
+    let routed = r#"{"op":"c","after":{"c0":1},"source":{"db":"s","table":"t_1"}}"#;
+    let mut shared = spec(RecordFormat::DebeziumJson);
+    shared.topic = serde_json::from_value(json!("{prefix}.{schema}")).unwrap();
+    for (spec, is_refused) in [(spec(RecordFormat::DebeziumJson), true), (shared, false)] {
+        let placements = Encoder::placements(&spec, &[table()]).unwrap().into_values().next().unwrap();
+        for value in [Some(routed.as_bytes()), None] {
+            let checked = check_record(spec.format, &placements, Some(br#"{"c0":1,"shard":"t_1"}"#), value, |_| true);
+            assert_eq!(checked.is_err(), is_refused);
+        }
+    }
 }
 
 #[test]

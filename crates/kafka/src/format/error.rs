@@ -121,8 +121,22 @@ impl FormatError {
             "records of the job",
             self.to_string(),
             "",
-            self.fix(sink),
+            self.fix(sink, Action::edit_job),
         )
+    }
+
+    /// Like `diagnostic`, for a job that has failed at its start. An update could not change its keys or topics.
+    pub(crate) fn diagnostic_at_start(&self, sink: &KafkaSink) -> Diagnostic {
+        let resubmit = |instruction| {
+            let purge = Action::job_command("purge", &["--yes"]);
+            Action::manual(instruction)
+                .then(purge)
+                .then(Action::shell("peer submit FILE"))
+        };
+        Diagnostic {
+            fix: self.fix(sink, resubmit),
+            ..self.diagnostic(sink)
+        }
     }
 
     /// Returns the risk with which a job accepts this fault of an event.
@@ -133,7 +147,8 @@ impl FormatError {
         }
     }
 
-    fn fix(&self, sink: &KafkaSink) -> Action {
+    /// `redefine` completes an instruction to change a setting that is fixed once the job has been submitted.
+    fn fix(&self, sink: &KafkaSink, redefine: fn(&'static str) -> Action) -> Action {
         match self {
             Self::TopicName { .. } | Self::TopicCollision { is_table: false, .. } => Action::edit_job("change `topic` in [sink]"),
             Self::TopicCollision { second, .. } => Action::edit_job(format!(
@@ -156,14 +171,14 @@ impl FormatError {
                 .note("Consumers must then add `source.table` to the key. A new job can set schemas = true instead."),
             Self::MovedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job("restore `partition_columns` in [sink]")),
             Self::MisplacedKeys { .. } => Risk::MovedKeys.or_accept("purge the job, and submit it with another `topic_prefix`"),
-            Self::InheritedKeys { .. } => Risk::MovedKeys.or_accept(Action::edit_job(
+            Self::InheritedKeys { .. } => Risk::MovedKeys.or_accept(redefine(
                 "match that writer's keys with `key_columns` in [sink], or `schemas` and `compat` in [sink.debezium]",
             )),
-            Self::InheritedEncoding { .. } => Action::edit_job(
+            Self::InheritedEncoding { .. } => redefine(
                 "in [sink.debezium], set `compat` for Debezium's default encodings, or else `decimal`, `unsigned` and `time`",
             ),
             Self::InheritedFormat { .. } | Self::InheritedPartitions { .. } => {
-                Risk::MovedKeys.or_accept(Action::edit_job("change `topic_prefix` in [sink]"))
+                Risk::MovedKeys.or_accept(redefine("change `topic_prefix` in [sink]"))
             }
             Self::PartitionOutsideKey { table, column, key } => {
                 let columns: Vec<&String> = key.iter().chain([column]).collect();

@@ -3,7 +3,7 @@
 //! Like `stored`, it compares JSON text and decodes no value, so the job must state the encoding of values (see `inherited`).
 
 use itertools::Itertools;
-use peer_replication::job::kafka::RecordFormat;
+use peer_replication::job::kafka::{RecordFormat, RecordSpec};
 use peer_schema::sql::name::TableName;
 
 use crate::format::envelope::Envelope;
@@ -20,6 +20,8 @@ pub(crate) struct RowPlacement {
     /// The record key with `null` for each value; empty if the records have no keys.
     blank_key: String,
     hashed: Hashed,
+    /// Whether the topic is named after the table, so that all of its records count as the table's.
+    owns_topic: bool,
 }
 
 /// What selects a row's partition.
@@ -32,7 +34,7 @@ enum Hashed {
 
 impl RowPlacement {
     /// `envelope` must write NULL as `null`.
-    pub(super) fn new(envelope: &dyn Envelope, table: &RecordTable) -> Result<Self, FormatError> {
+    pub(super) fn new(spec: &RecordSpec, envelope: &dyn Envelope, table: &RecordTable) -> Result<Self, FormatError> {
         let mut key = JsonWriter::default();
         if !table.key().is_empty() {
             envelope
@@ -40,7 +42,9 @@ impl RowPlacement {
                 .map_err(|error| table.corrupt_row(error))?;
         }
         let field = |at: &usize| envelope.field(table, *at);
+        let topic = |schema: &str, name: &str| spec.topic.render("", &TableName::new(schema, name));
         Ok(Self {
+            owns_topic: topic("a", "a") != topic("a", "b") && topic("a", "a") != topic("b", "a"),
             table: table.name().clone(),
             blank_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
             hashed: match table.partition_rule() {
@@ -96,7 +100,8 @@ pub(crate) fn check_record(
         let key = key.unwrap_or_default();
         match (change.content, format, placements) {
             (RecordContent::Row { table, row }, ..) => {
-                let Some(placement) = placements.iter().find(|placement| placement.table == table) else {
+                let is_of_row = |placement: &&RowPlacement| placement.owns_topic || placement.table == table;
+                let Some(placement) = placements.iter().find(is_of_row) else {
                     continue;
                 };
                 // Consumers of Canal's format take the key from the value.
@@ -106,7 +111,7 @@ pub(crate) fn check_record(
                 is_here(placement.hash(key, row.get())).ok_or(FormatError::InheritedPartitions { table })?;
             }
             // In Debezium's format, only rows and their deletes have keys, but a tombstone does not name its table.
-            (RecordContent::Delete, RecordFormat::DebeziumJson, [only]) => only.require_key(key)?,
+            (RecordContent::Delete, RecordFormat::DebeziumJson, [first, ..]) if first.owns_topic => first.require_key(key)?,
             (RecordContent::Other, RecordFormat::DebeziumJson, [first, ..]) => {
                 let table = first.table.clone();
                 return Err(FormatError::InheritedFormat { table });

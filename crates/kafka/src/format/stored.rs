@@ -16,6 +16,9 @@ use crate::format::debezium::envelope::context_headers;
 use crate::format::json_writer::{JsonWriter, ToJson};
 use crate::format::record::{RecordHeaders, RecordSource};
 
+/// The value that DTLE and early releases of Kafka Connect give a tombstone.
+const WRAPPED_TOMBSTONE: &str = r#"{"schema":null,"payload":null}"#;
+
 /// What one record does to one key.
 #[derive(Debug)]
 pub(crate) struct KeyRecord<'a> {
@@ -92,6 +95,9 @@ struct DebeziumSource {
 }
 
 fn debezium_content(value: &str) -> Option<RecordContent<'_>> {
+    if value == WRAPPED_TOMBSTONE {
+        return Some(RecordContent::Delete);
+    }
     let mut value: DebeziumValue<'_> = serde_json::from_str(value).ok()?;
     let value = value.payload.take().map_or(value, |payload| *payload);
     match (value.op?, value.source?) {

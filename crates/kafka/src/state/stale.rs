@@ -1,12 +1,9 @@
 //! The problem that status reports while a topic waits for `peer resync` (docs/errors/PEER1514.md).
 
-use std::collections::BTreeSet;
-
 use itertools::Itertools;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::kafka::KafkaSink;
 use peer_replication::stream::Progress;
-use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
 use crate::state::ledger::Ledger;
@@ -15,7 +12,12 @@ const NAMED_MAX: usize = 20;
 
 /// Returns why the job is not up to date; `None` if no table is stale.
 pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
-    let unchecked = unchecked_tables(sink, progress, ledger);
+    let topic_of = |table: &TableSchema| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
+    let unchecked = progress
+        .tables
+        .iter()
+        .filter(|table| ledger.is_unchecked(sink, &topic_of(table)));
+    let unchecked = unchecked.map(|table| &table.name).collect_vec();
     let given_up = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
     let present = given_up.map(|row| &row.table).chain(unchecked.iter().copied());
     let present: Vec<String> = present.map(ToString::to_string).unique().collect();
@@ -37,7 +39,7 @@ pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledge
     let (reason, alternative) = if unchecked.len() == count {
         (
             "Before its upgrade, the job published no rows for a TRUNCATE, a swap or an ALTER TABLE",
-            " To leave a topic as it is, list it in `missing_deletes`.",
+            " List topics with expired records, or without keys, in `missing_deletes` instead.",
         )
     } else {
         (
@@ -53,15 +55,6 @@ pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledge
     Some(Diagnostic::stating(ErrorCode::KafkaStaleTable, "Kafka", sentence, fix))
 }
 
-/// Returns all tables of each unchecked topic that consumers can fold, because only a request for all of them checks it.
-fn unchecked_tables<'a>(sink: &KafkaSink, progress: &'a Progress, ledger: &Ledger) -> Vec<&'a TableName> {
-    let topic_of = |table: &TableSchema| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
-    let keyed = progress.tables.iter().filter(|table| table.key.is_some());
-    let topics: BTreeSet<String> = keyed.map(topic_of).filter(|topic| ledger.is_unchecked(sink, topic)).collect();
-    let tables = progress.tables.iter().filter(|table| topics.contains(&topic_of(table)));
-    tables.map(|table| &table.name).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use peer_schema::fixtures::table_with_key;
@@ -70,8 +63,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_from_before_format_7_is_stale_unless_it_has_no_keys_or_is_accepted() {
-        let is_stale = |table: TableSchema, has_encoding: bool, is_unchecked, accepted: &[&str]| {
+    fn topic_from_before_format_7_is_stale_unless_it_is_accepted() {
+        let is_stale = |has_encoding: bool, is_unchecked, accepted: &[&str]| {
             let sink: KafkaSink =
                 serde_json::from_value(json!({"meta_topic": "m", "topic_prefix": "p", "missing_deletes": accepted})).unwrap();
             let mut ledger = Ledger {
@@ -80,19 +73,14 @@ mod tests {
             };
             ledger.topics.entry("p.s.t".into()).or_default().is_unchecked = is_unchecked;
             let progress = Progress {
-                tables: vec![table],
+                tables: vec![table_with_key()],
                 ..Progress::default()
             };
             stale_tables(&sink, &progress, &ledger).is_some()
         };
-        let keyless = TableSchema {
-            key: None,
-            ..table_with_key()
-        };
-        assert!(is_stale(table_with_key(), false, false, &[]));
-        assert!(is_stale(table_with_key(), true, true, &["p.s.u"]));
-        assert!(!is_stale(table_with_key(), true, false, &[]));
-        assert!(!is_stale(table_with_key(), true, true, &["p.s.t"]));
-        assert!(!is_stale(keyless, true, true, &[]));
+        assert!(is_stale(false, false, &[]));
+        assert!(is_stale(true, true, &["p.s.u"]));
+        assert!(!is_stale(true, false, &[]));
+        assert!(!is_stale(true, true, &["p.s.t"]));
     }
 }
