@@ -210,7 +210,9 @@ fn p24_takeover_of_a_topic_that_the_job_may_not_read_is_refused() {
     let refusal = cluster.refusal(&["submit", &cluster.kafka_job_file(sink), "--no-check", "--wait"]);
     assert!(refusal.contains("Read permission"), "{refusal}");
     let accepting = cluster.accepting_job_file("'moved-keys'", sink);
-    cluster.cli(&["submit", &accepting, "--update", "--wait"]);
+    cluster.cli(&["submit", &accepting, "--update"]);
+    cluster.job_command("restart");
+    cluster.await_up_to_date();
 }
 
 #[test]
