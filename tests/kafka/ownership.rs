@@ -186,8 +186,10 @@ fn p24_takeover_must_state_the_encoding_of_values() {
     cluster.cli(&["submit", &path, "--wait"]);
     cluster.cli(&["purge", "other", "--yes"]);
     cluster.job.start = "now";
-    let refusal = cluster.refusal(&["check", &cluster.kafka_job_file("")]);
-    assert!(refusal.contains("`compat`"), "{refusal}");
+    for sink in ["", "debezium.time = 'string'"] {
+        let refusal = cluster.refusal(&["check", &cluster.kafka_job_file(sink)]);
+        assert!(refusal.contains("`compat`"), "{refusal}");
+    }
     cluster.cli(&["submit", &cluster.kafka_job_file(""), "--no-check"]);
     PrintedFix::await_for(&cluster, "PEER1508")
         .edit("`compat`", cluster.kafka_job_file(compat))

@@ -241,7 +241,7 @@ fn cluster_continues(commit: &'static str) {
     assert_rows_are_equal(&archive);
     if let Some(broker) = &broker {
         assert_topic_is_equal(&archive, broker);
-        settle_stale_topic(&archive, peer, archive.commit == "7cedaf4");
+        settle_stale_topic(&archive, peer);
     }
     assert_kills_covered_the_upgrade(&archive);
     assert_contracts_hold(&archive, peer);
@@ -355,22 +355,14 @@ pub fn await_caught_up(archive: &Archive, peer: &ReleasedPeer, source: &str, job
     peer.await_status(job, "has caught up", |status| has_applied(status, &executed));
 }
 
-/// An upgraded Kafka job is not up to date until the operator has taken one of the two printed ways.
-pub fn settle_stale_topic(archive: &Archive, peer: &ReleasedPeer, is_accepted: bool) {
+/// An upgraded Kafka job is not up to date until the operator has run the printed command.
+pub fn settle_stale_topic(archive: &Archive, peer: &ReleasedPeer) {
     let job = format!("topic-{}", archive.commit);
-    let topic = format!("{job}.logs.t");
     let status = peer.await_status(&job, "is stale", |status| status["problem"]["code"] == "PEER1514");
     assert_ne!(status["caught_up"], true);
     let printed = status["problem"].to_string();
-    assert!(
-        printed.contains("--table logs.t") && printed.contains("missing_deletes"),
-        "{printed}"
-    );
-    let command = if is_accepted {
-        vec!["resume", &job, "--accept-missing-deletes", &topic]
-    } else {
-        vec!["resync", &job, "--table", "logs.t", "--yes"]
-    };
+    assert!(printed.contains("--table logs.t"), "{printed}");
+    let command = ["resync", &job, "--table", "logs.t", "--yes"];
     until("the peer takes the command", || {
         peer.try_json(&command).map_err(Pending::seen)
     });

@@ -86,7 +86,7 @@ fn p25_peers_are_upgraded_one_at_a_time_and_one_can_be_downgraded() {
     let [source, sink] = peers;
     let peers = [source, restart_as(&archive, sink, "bj-1", &new)];
     assert_jobs_follow(&archive, &peers, 2);
-    settle_stale_topic(&archive, &peers[1], false);
+    settle_stale_topic(&archive, &peers[1]);
     assert_topic_follows(&archive, &peers, &broker);
     assert_eq!(
         archive.sql("target", "SELECT definition FROM peer_meta.scope WHERE job = ''"),

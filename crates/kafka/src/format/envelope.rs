@@ -8,6 +8,7 @@ use crate::format::column::RecordColumn;
 use crate::format::form::ColumnForm;
 use crate::format::json_writer::JsonWriter;
 use crate::format::loss::Loss;
+use crate::format::notation::Notation;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource, SchemaEvent};
 use crate::format::table::{RawValues, RecordTable};
 use crate::format::transaction::{EventOrder, TransactionEvents};
@@ -47,6 +48,11 @@ pub(crate) trait Envelope: Debug + Send + Sync {
     }
 
     fn column_form(&self, column: &RecordColumn) -> ColumnForm;
+
+    /// Returns `None` if no mode of the format changes the notation of the column's values.
+    fn notation(&self, _column: &RecordColumn) -> Option<Notation> {
+        None
+    }
 
     /// Whether the record keys of two tables differ even if their values do not.
     fn has_table_in_key(&self) -> bool {

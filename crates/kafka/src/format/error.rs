@@ -81,7 +81,7 @@ pub enum FormatError {
     #[error("an earlier writer has used another format in the topic of table {table}, so no consumer can read both")]
     InheritedFormat { table: TableName },
     #[error(
-        "the topic of table {table} has an earlier writer's records, and the job does not say how their numbers and times are encoded"
+        "the topic of table {table} has an earlier writer's records, and the job does not name their encoding of numbers and times"
     )]
     InheritedEncoding { table: TableName },
     #[error(
@@ -132,6 +132,7 @@ impl FormatError {
             Action::manual(instruction)
                 .then(purge)
                 .then(Action::shell("peer submit FILE"))
+                .then(Action::job_command("status", &[]))
         };
         Diagnostic {
             fix: self.fix(sink, resubmit),

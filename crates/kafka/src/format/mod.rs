@@ -17,6 +17,7 @@ mod jdbc_type;
 mod json_writer;
 mod loss;
 mod maxwell;
+mod notation;
 mod oversized;
 mod partition;
 pub(crate) mod placement;

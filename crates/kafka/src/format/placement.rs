@@ -1,6 +1,6 @@
 //! Decides whether a record from another writer has the format, the key and the partition that the job would give its row.
 //!
-//! Like `stored`, it compares JSON text and decodes no value, so the job must state the encoding of values (see `inherited`).
+//! Like `stored`, it compares JSON text and decodes no value, so it tells the encodings of a key apart only by their notation.
 
 use itertools::Itertools;
 use peer_replication::job::kafka::{RecordFormat, RecordSpec};
@@ -9,6 +9,7 @@ use peer_schema::sql::name::TableName;
 use crate::format::envelope::Envelope;
 use crate::format::error::FormatError;
 use crate::format::json_writer::JsonWriter;
+use crate::format::notation::Notation;
 use crate::format::partition::partition_hash;
 use crate::format::stored::{self, RecordContent};
 use crate::format::table::{PartitionRule, RecordTable};
@@ -19,6 +20,8 @@ pub(crate) struct RowPlacement {
     table: TableName,
     /// The record key with `null` for each value; empty if the records have no keys.
     blank_key: String,
+    /// The fields of the key whose notation depends on a mode.
+    notations: Vec<(String, Notation)>,
     hashed: Hashed,
     /// Whether the topic is named after the table, so that all of its records count as the table's.
     owns_topic: bool,
@@ -43,7 +46,9 @@ impl RowPlacement {
         }
         let field = |at: &usize| envelope.field(table, *at);
         let topic = |schema: &str, name: &str| spec.topic.render("", &TableName::new(schema, name));
+        let notation = |at: &usize| Some((field(at), envelope.notation(&table.columns()[*at])?));
         Ok(Self {
+            notations: table.key().iter().filter_map(notation).collect(),
             owns_topic: topic("a", "a") != topic("a", "b") && topic("a", "a") != topic("b", "a"),
             table: table.name().clone(),
             blank_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
@@ -59,6 +64,19 @@ impl RowPlacement {
     fn require_key(&self, key: &[u8]) -> Result<(), FormatError> {
         let table = self.table.clone();
         fills(&self.blank_key, &String::from_utf8_lossy(key)).ok_or(FormatError::InheritedKeys { table })
+    }
+
+    fn require_notation(&self, row: &str) -> Result<(), FormatError> {
+        let is_admitted = |name: &str, json| {
+            let mut notations = self.notations.iter();
+            notations.all(|(field, notation)| field != name || notation.admits(json))
+        };
+        let table = self.table.clone();
+        let fields = stored::fields(row);
+        fields
+            .iter()
+            .all(|(name, json)| is_admitted(name, json.get()))
+            .ok_or(FormatError::InheritedEncoding { table })
     }
 
     fn hash(&self, key: &[u8], row: &str) -> u32 {
@@ -107,6 +125,7 @@ pub(crate) fn check_record(
                 // Consumers of Canal's format take the key from the value.
                 if format != RecordFormat::CanalJson {
                     placement.require_key(key)?;
+                    placement.require_notation(row.get())?;
                 }
                 is_here(placement.hash(key, row.get())).ok_or(FormatError::InheritedPartitions { table })?;
             }

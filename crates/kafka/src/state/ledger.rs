@@ -140,8 +140,8 @@ impl Ledger {
     }
 
     /// Whether the topic of a job that has started may have missed an event before format 7.
-    pub(crate) fn is_unchecked(&self, sink: &KafkaSink, topic: &str) -> bool {
-        (self.encoding.is_none() || self.topic(topic).is_unchecked) && !self.accepts_missing_deletes(sink, topic)
+    pub(crate) fn is_unchecked(&self, topic: &str) -> bool {
+        self.encoding.is_none() || self.topic(topic).is_unchecked
     }
 
     /// Remembers the topics that the job's definition lists, and gives up their stale deletes.

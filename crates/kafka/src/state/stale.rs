@@ -13,10 +13,7 @@ const NAMED_MAX: usize = 20;
 /// Returns why the job is not up to date; `None` if no table is stale.
 pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledger) -> Option<Diagnostic> {
     let topic_of = |table: &TableSchema| sink.records.topic.render(&sink.records.topic_prefix, table.target_name());
-    let unchecked = progress
-        .tables
-        .iter()
-        .filter(|table| ledger.is_unchecked(sink, &topic_of(table)));
+    let unchecked = progress.tables.iter().filter(|table| ledger.is_unchecked(&topic_of(table)));
     let unchecked = unchecked.map(|table| &table.name).collect_vec();
     let given_up = progress.copy.iter().filter(|row| row.reconciliation.is_stale);
     let present = given_up.map(|row| &row.table).chain(unchecked.iter().copied());
@@ -36,10 +33,10 @@ pub(crate) fn stale_tables(sink: &KafkaSink, progress: &Progress, ledger: &Ledge
     }
     options.push("--yes");
     let more = if count > NAMED_MAX { " and others" } else { "" };
-    let (reason, alternative) = if unchecked.len() == count {
+    let (reason, alternative) = if !unchecked.is_empty() {
         (
-            "Before its upgrade, the job published no rows for a TRUNCATE, a swap or an ALTER TABLE",
-            " List topics with expired records, or without keys, in `missing_deletes` instead.",
+            "The repair needs your consent, because the job published no rows for a TRUNCATE, a swap or an ALTER TABLE before its upgrade",
+            " The job pauses for topics with expired or keyless records, unless `missing_deletes` lists them.",
         )
     } else {
         (
@@ -63,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_from_before_format_7_is_stale_unless_it_is_accepted() {
+    fn topic_from_before_format_7_is_stale_even_if_it_may_miss_deletes() {
         let is_stale = |has_encoding: bool, is_unchecked, accepted: &[&str]| {
             let sink: KafkaSink =
                 serde_json::from_value(json!({"meta_topic": "m", "topic_prefix": "p", "missing_deletes": accepted})).unwrap();
@@ -79,8 +76,7 @@ mod tests {
             stale_tables(&sink, &progress, &ledger).is_some()
         };
         assert!(is_stale(false, false, &[]));
-        assert!(is_stale(true, true, &["p.s.u"]));
         assert!(!is_stale(true, false, &[]));
-        assert!(!is_stale(true, true, &["p.s.t"]));
+        assert!(is_stale(true, true, &["p.s.t"]));
     }
 }

@@ -15,6 +15,7 @@ use crate::format::error::FormatError;
 use crate::format::form::ColumnForm;
 use crate::format::json_writer::{JsonWriter, ToJson};
 use crate::format::loss::Loss;
+use crate::format::notation::Notation;
 use crate::format::record::{ChunkPosition, FormatWarning, Record, RecordHeaders, RecordSource};
 use crate::format::table::{RawValues, RecordTable};
 use crate::format::topic_list::TopicList;
@@ -186,6 +187,10 @@ impl Envelope for DebeziumEnvelope {
 
     fn column_form(&self, column: &RecordColumn) -> ColumnForm {
         DebeziumField::new(column, &self.spec).form()
+    }
+
+    fn notation(&self, column: &RecordColumn) -> Option<Notation> {
+        DebeziumField::new(column, &self.spec).notation()
     }
 
     fn has_table_in_key(&self) -> bool {

@@ -14,6 +14,7 @@ use crate::format::form::{ColumnForm, Unit};
 use crate::format::geometry::Geometry;
 use crate::format::json_writer::{JsonWriter, compact};
 use crate::format::loss::Loss;
+use crate::format::notation::Notation;
 use crate::format::temporal::{TemporalKind, TemporalValue};
 
 /// The digits of the largest BIGINT UNSIGNED.
@@ -175,6 +176,23 @@ impl<'a> DebeziumField<'a> {
             unit: unit.filter(|_| !self.spec.schemas),
             ..form
         }
+    }
+
+    pub(crate) fn notation(self) -> Option<Notation> {
+        Some(match (self.column.kind(), TemporalKind::of(self.column.kind())) {
+            (_, Some((kind, digits))) => {
+                time_mode::unit(self.modes.time, kind, digits).map_or(Notation::NoNumber, |_| Notation::Number)
+            }
+            _ if self.is_boolean() => Notation::NoNumber,
+            _ if self.is_precise_bigint() => Notation::Base64,
+            (ColumnKind::Int { .. }, _) => Notation::Number,
+            (ColumnKind::Decimal { .. }, _) => match self.modes.decimal {
+                DecimalMode::Precise => Notation::Base64,
+                DecimalMode::String => Notation::Digits,
+                DecimalMode::Double => Notation::Number,
+            },
+            _ => return None,
+        })
     }
 
     fn type_schema(self) -> ConnectSchema {
