@@ -186,9 +186,9 @@ fn p24_takeover_must_state_the_encoding_of_values() {
     cluster.cli(&["submit", &path, "--wait"]);
     cluster.cli(&["purge", "other", "--yes"]);
     cluster.job.start = "now";
-    for sink in ["", "debezium.time = 'string'"] {
+    for (sink, named) in [("", "`compat`"), ("debezium.time = 'string'", "`day`")] {
         let refusal = cluster.refusal(&["check", &cluster.kafka_job_file(sink)]);
-        assert!(refusal.contains("`compat`"), "{refusal}");
+        assert!(refusal.contains(named), "{refusal}");
     }
     cluster.cli(&["submit", &cluster.kafka_job_file(""), "--no-check"]);
     PrintedFix::await_for(&cluster, "PEER1508")

@@ -85,6 +85,10 @@ pub enum FormatError {
     )]
     InheritedEncoding { table: TableName },
     #[error(
+        "an earlier writer has encoded the key field `{field}` of table {table} differently, so consumers would keep its rows for good"
+    )]
+    InheritedNotation { table: TableName, field: String },
+    #[error(
         "an earlier writer has put the rows of table {table} in other partitions, so consumers may read changes out of order"
     )]
     InheritedPartitions { table: TableName },
@@ -178,6 +182,9 @@ impl FormatError {
             Self::InheritedEncoding { .. } => redefine(
                 "in [sink.debezium], set `compat` for Debezium's default encodings, or else `decimal`, `unsigned` and `time`",
             ),
+            Self::InheritedNotation { .. } => Risk::MovedKeys.or_accept(redefine(
+                "match that writer's `decimal`, `unsigned` and `time` in [sink.debezium]",
+            )),
             Self::InheritedFormat { .. } | Self::InheritedPartitions { .. } => {
                 Risk::MovedKeys.or_accept(redefine("change `topic_prefix` in [sink]"))
             }

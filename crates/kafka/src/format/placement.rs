@@ -67,16 +67,17 @@ impl RowPlacement {
     }
 
     fn require_notation(&self, row: &str) -> Result<(), FormatError> {
-        let is_admitted = |name: &str, json| {
-            let mut notations = self.notations.iter();
-            notations.all(|(field, notation)| field != name || notation.admits(json))
-        };
-        let table = self.table.clone();
         let fields = stored::fields(row);
-        fields
-            .iter()
-            .all(|(name, json)| is_admitted(name, json.get()))
-            .ok_or(FormatError::InheritedEncoding { table })
+        for (field, notation) in &self.notations {
+            if fields
+                .iter()
+                .any(|(name, json)| name == field && !notation.admits(json.get()))
+            {
+                let (table, field) = (self.table.clone(), field.clone());
+                return Err(FormatError::InheritedNotation { table, field });
+            }
+        }
+        Ok(())
     }
 
     fn hash(&self, key: &[u8], row: &str) -> u32 {
