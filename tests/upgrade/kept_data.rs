@@ -6,6 +6,7 @@ use std::fs;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use peer_replication::stream::TransactionSet;
 use serde_json::{Value, json};
 
 use crate::support::broker::Broker;
@@ -343,6 +344,14 @@ fn resume_all(archive: &Archive, peer: &ReleasedPeer) {
         };
         until("the peer takes the command", || {
             peer.try_json(&command).map_err(Pending::seen)
+        });
+    }
+    // An upgraded Kafka job follows its source, but is not up to date.
+    for job in running().filter(|job| job.starts_with("topic-")) {
+        let executed = archive.runtime.block_on(archive.server("source").executed());
+        peer.await_status(job, "has published the backlog", |status| {
+            let applied = TransactionSet::parse(status["position"]["applied"].as_str().unwrap_or_default());
+            applied.is_ok_and(|applied| executed.is_subset_of(&applied))
         });
     }
     for job in running().filter(|job| !job.starts_with("topic-")) {
