@@ -23,7 +23,7 @@ GATE_SECONDS = 2000.0
 # A longer test would leave the other threads idle at the end of the run.
 TEST_SECONDS_MAX = 60.0
 # Seeded suites and builds of earlier releases belong to the second stage, however long they take.
-NIGHTLY = r"upgrade::released_builds::|differential::|combinations::|replication::random_schema::"
+NIGHTLY = r"upgrade::released_builds::|differential::|combinations::|replication::random_schema::|topology::failover::"
 # The other upgrade tests belong to the gate, outside its budget.
 GATE = r"upgrade::"
 
