@@ -15,9 +15,9 @@ use peer_flow::metrics::BINLOG_TIME_LEFT;
 use peer_flow::timer::aligned_ticker;
 use peer_mysql::credentials;
 use peer_mysql::error::Error;
-use peer_mysql::source::ReplicaSet;
 use peer_mysql::source::binlog::{ReaderOptions, extent};
 use peer_mysql::stages::{DUMP_HEARTBEAT, relay};
+use peer_mysql::topology::ServerSet;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, NodeId};
 use peer_replication::job::document::ignores_binlog;
@@ -231,7 +231,7 @@ impl WatchedJob {
         applied.union(&durable);
         let connector = self.peer.me().connector();
         credentials::permit_use(&connector.database(&self.source.endpoint), SecretUse::Read)?;
-        let extent = extent::read(&ReplicaSet::of(connector, &self.source).choose().await?, &applied).await?;
+        let extent = extent::read(&ServerSet::source(connector, &self.source).choose().await?, &applied).await?;
         let kept = relay::coverage(&self.peer.me().relays().log_of(&self.job), &extent.server_uuid, &applied)?;
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
@@ -274,7 +274,7 @@ impl WatchedJob {
     async fn record_segment(&self, bytes_max: u64, from: TransactionSet) -> Result<bool, FlowError> {
         let me = self.peer.me();
         credentials::permit_use(&me.connector().database(&self.source.endpoint), SecretUse::Read)?;
-        let server = ReplicaSet::of(me.connector(), &self.source).choose().await?;
+        let server = ServerSet::source(me.connector(), &self.source).choose().await?;
         let log = me.relays().log_of(&self.job);
         // Two peers may briefly write a relay log for the same job. Each needs its own replica id, because the source drops a
         // connection when a second one uses the same id.

@@ -11,6 +11,7 @@ use peer_cluster::job_table::JobRecord;
 use peer_mysql::connector::Database;
 use peer_mysql::expiry::login_end_ms;
 use peer_replication::ids::NodeId;
+use peer_replication::job::MysqlSink;
 use peer_replication::job::database::DatabaseSpec;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -59,7 +60,13 @@ fn locally_used_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseS
     let has_sink = claim.owner == *me;
     let spec = (has_source || has_sink).then(|| record.job_spec())??;
     let mut servers = if has_source { spec.source.servers() } else { Vec::new() };
-    servers.extend(spec.sink.as_mysql().filter(|_| has_sink).map(|sink| sink.endpoint.clone()));
+    servers.extend(
+        spec.sink
+            .as_mysql()
+            .filter(|_| has_sink)
+            .into_iter()
+            .flat_map(MysqlSink::servers),
+    );
     Some(servers)
 }
 

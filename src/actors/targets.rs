@@ -4,6 +4,7 @@
 //! matches exhaustively on `SinkSpec`, so the compiler points out every place that a new kind must handle.
 
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{OtherWriters, OwnershipStore};
@@ -21,6 +22,7 @@ use peer_replication::apply::TargetInspection;
 use peer_replication::check::{CheckReport, CheckRequest, ConnectFailure};
 use peer_replication::diagnostic::{Diagnostic, Disposition};
 use peer_replication::ids::{JobId, JobInstanceId};
+use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::{SinkSpec, Task};
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 use peer_replication::secret::SecretUse;
@@ -35,7 +37,10 @@ pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: Cance
     let connector = servers.connector();
     credentials::permit(connector, &args.spec, Task::Sink)?;
     match args.spec.sink.kind.clone() {
-        SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, servers.target(&sink), stop)).await,
+        SinkSpec::Mysql(sink) => {
+            let target = servers.target(&sink, &args.request.job, args.last_fence.clone()).await?;
+            Box::pin(sink_task::run::<Target>(args, target, stop)).await
+        }
         SinkSpec::Kafka(sink) => {
             let kafka = KafkaConnector::new(connector.secrets(), &sink);
             Box::pin(sink_task::run::<KafkaTarget>(args, kafka, stop)).await
@@ -72,6 +77,21 @@ pub(crate) async fn try_login(connector: &Connector, login: ServerLogin) -> Opti
                 is_refused: error.disposition() == Disposition::Fatal,
             })
         }
+    }
+}
+
+/// Like `try_login`, but succeeds if one of the servers accepts the login.
+pub(crate) async fn try_logins(connector: &Connector, servers: Vec<DatabaseSpec>) -> Option<ConnectFailure> {
+    let logins = servers
+        .into_iter()
+        .map(|server| try_login(connector, ServerLogin::Mysql(server)));
+    join_all(logins).await.into_iter().reduce(|first, next| next.and(first))?
+}
+
+pub(crate) async fn try_target(connector: &Connector, sink: &SinkSpec) -> Option<ConnectFailure> {
+    match sink {
+        SinkSpec::Mysql(sink) => try_logins(connector, sink.servers()).await,
+        SinkSpec::Kafka(_) => try_login(connector, ServerLogin::from_sink(sink)).await,
     }
 }
 
@@ -140,7 +160,7 @@ impl<'a> TargetOwnership<'a> {
             return self.inspect(job).await.ok()?;
         };
         self.permit().ok()?;
-        let target = servers.target(sink);
+        let target = servers.target(sink, job, None).await.ok()?;
         target.ownership().inspect(job).await.ok()?
     }
 

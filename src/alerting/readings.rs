@@ -112,6 +112,8 @@ fn job_readings(
     if judged.situation != JobSituation::Stopped {
         readings.push((AlertRule::Expiry, logins(job, health, now_ms)));
         readings.push((AlertRule::Standby, standby(job)));
+        let site_warning = job.running().and_then(|brief| brief.site_warning);
+        readings.push((AlertRule::TargetFailover, site_warning.map(|code| Present(Some(code)))));
     }
     readings
 }

@@ -8,6 +8,7 @@ use peer_mysql::cutover;
 use peer_mysql::cutover::takeover::ServerAccess;
 use peer_mysql::session::Session;
 use peer_mysql::statement_echo::StatementEcho;
+use peer_mysql::topology;
 use peer_replication::check::GrantStatement;
 use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::diagnostic::Diagnostic;
@@ -16,6 +17,7 @@ use peer_replication::job::database::{DatabaseSpec, Secret, address};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::AccountName;
 use peer_replication::secret::SecretUse;
+use peer_replication::topology::Purpose;
 use peer_schema::printable::one_line;
 use peer_schema::quote;
 
@@ -47,15 +49,18 @@ pub(super) fn job_spec(client: &Client, job: &JobName) -> Result<JobSpec, Comman
     read_job(&client.run(&Show { job: job.clone() })?.text)?.single("this command")
 }
 
-/// Logs in as an administrator to the server of a job's `task`, which is at `server`.
+/// Logs in as an administrator to the server of a job's `task`, which is at `server`. `site_password` is the password that another
+/// server of the same site has accepted.
 pub(super) async fn log_in(
     connector: &Connector,
     server: &DatabaseSpec,
     task: Task,
     admin: &AdminLogin,
+    site_password: Option<String>,
 ) -> Result<(Database, Session), CommandError> {
     let mut url = DatabaseUrl {
         user: admin.admin_user.clone(),
+        site_password,
         ..DatabaseUrl::from_database(server, &admin.trust_server)
     };
     url.user = login::named_user(&url)?.or(Some("root".to_owned()));
@@ -72,9 +77,16 @@ impl<'a> Administrator<'a> {
         log: &StepLog,
     ) -> Result<Self, CommandError> {
         let connector = Connector::for_command().with_echo(StatementEcho::new(spec.sink.meta_schema(), log.print));
-        let (database, session) = log_in(&connector, &spec.database(task).at(server), task, admin).await?;
+        let (database, session) = log_in(&connector, &spec.database(task).at(server), task, admin, None).await?;
         session.close().await;
         Ok(Self { spec, task, database })
+    }
+
+    /// Like `log_in`, with a login that has been tried.
+    pub(super) fn new(spec: &'a JobSpec, task: Task, login: &DatabaseSpec, log: &StepLog) -> Self {
+        let connector = Connector::for_command().with_echo(StatementEcho::new(spec.sink.meta_schema(), log.print));
+        let database = connector.database(login);
+        Self { spec, task, database }
     }
 
     pub(super) fn database(&self) -> &Database {
@@ -88,6 +100,10 @@ impl<'a> Administrator<'a> {
     /// Runs the grants that apply to this server for every account with the user name of the job's own.
     pub(super) async fn grant(&self, account: &str, statements: &[GrantStatement]) -> Result<(), CommandError> {
         let mut session = self.connect().await?;
+        let purpose = Purpose::write(&self.spec.name, self.spec.sink.meta_schema());
+        topology::require(&mut session, &purpose)
+            .await
+            .map_err(CommandError::failed)?;
         let server = session.flavor().server();
         let user = &self.spec.database(self.task).user;
         // On MySQL 5.7 and MariaDB, GRANT would create a missing account, without a password.
@@ -133,7 +149,7 @@ fn allow_for(store: &SecretStore, name: &str, server: &DatabaseSpec, uses: &[Sec
 
 impl ServerAccess for Administrator<'_> {
     async fn run(&mut self, order: &ServerCommand) -> Result<ServerReply, Diagnostic> {
-        let reply = cutover::run_command(&self.database, self.spec, order, true).await;
+        let reply = cutover::run_command(&self.database, self.spec, self.task, order, true).await;
         reply.map_err(|error| error.diagnostic())
     }
 }

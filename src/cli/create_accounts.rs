@@ -1,4 +1,4 @@
-//! `peer grants --apply`: creates a job's accounts with random passwords, and stores those as secrets of the peer on this machine.
+//! `peer grants --apply`: creates a job's accounts on the primaries with random passwords, and stores those as secrets of the peer on this machine.
 //! Each secret records the account and the schemas that the administrator has thereby approved.
 //!
 //! Every statement is printed before it runs. The administrator's password goes only to the database. An existing account is never given a new password.
@@ -11,7 +11,7 @@ use peer_mysql::connector::Connector;
 use peer_mysql::login::issued_certificate;
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
-use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::secret::{AccessRequest, SecretPolicy, SecretUse};
@@ -20,24 +20,26 @@ use peer_schema::quote;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::json;
 
-use crate::cli::administrator;
 use crate::cli::approval::Approval;
 use crate::cli::client::PeerFlags;
 use crate::cli::runtime::command_runtime;
 use crate::cli::secret::peer_store;
+use crate::cli::secret_binding::SecretBinding;
+use crate::cli::site_login::SiteLogin;
 use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
 use crate::commands::job::job_or_text::JobOrText;
+use crate::config::job::host_and_port;
 use crate::telemetry::terminal;
 use peer_mysql::grants::Grants;
 
 /// One account that is about to be created.
 struct NewAccount<'a> {
-    database: &'a DatabaseSpec,
     secret: &'a str,
     grants: AccountGrants,
+    /// A session on the primary.
     admin: Session,
-    certificate: Option<String>,
+    binding: SecretBinding,
     /// The account's password, if this machine already stores one.
     password: Option<String>,
     exists: bool,
@@ -75,7 +77,9 @@ pub(super) fn run(
             let statements = grants.to_apply(&optional).map_err(CommandError::invalid)?;
             if matches!(options.job, JobOrText::Name(_)) {
                 let server = spec.database(task);
-                let shown: Vec<String> = statements.iter().map(|statement| statement.sql.clone()).collect();
+                let mut shown: Vec<String> = statements.iter().map(|statement| statement.sql.clone()).collect();
+                let others = spec.servers(task).into_iter().skip(1);
+                shown.extend(others.map(|other| format!("-- The password may also be sent to {}", address(&other))));
                 Approval::new(spec, task, &(server.host.clone(), server.port)).ask(&options.admin, &shown)?;
             }
             planned.push(((task, side), grants, statements));
@@ -94,7 +98,7 @@ pub(super) fn run(
         let mut created = Vec::new();
         for (account, statements) in accounts {
             let name = account.grants.account.clone();
-            let address = account.grants.address.clone();
+            let address = address(account.admin.database());
             let print = if is_json {
                 terminal::eprint_line
             } else {
@@ -155,7 +159,11 @@ impl<'a> NewAccount<'a> {
                 "use separate secrets for the source and the target",
             ));
         }
-        let (password, trust, earlier) = match store.password(secret, &grants.address, |name| std::env::var(name).ok()) {
+        let servers = spec.servers(task);
+        let known = servers
+            .iter()
+            .map(|server| store.password(secret, &address(server), |name| std::env::var(name).ok()));
+        let (password, trust, earlier) = match known.reduce(Result::or).expect("a job names a server") {
             Ok(known) => (Some(known.text), known.trust, Some(known.policy)),
             Err(SecretError::Missing { .. }) => (None, ServerTrust::default(), None),
             Err(error) => return Err(CommandError::failed(error.fault(format!("secret `{secret}`")))),
@@ -166,24 +174,34 @@ impl<'a> NewAccount<'a> {
                 "name a new secret in the job, or run the output of `peer grants` for the existing account",
             ));
         }
-        let (login, mut admin) = administrator::log_in(connector, database, task, &options.admin).await.map_err(|mut error| {
+        let site = SiteLogin::open(connector, spec, task, &servers, &options.admin).await.map_err(|mut error| {
             let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
             error.faults.push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
             error
         })?;
-        let certificate = login.tls_certificate.clone();
-        let mut is_verified =
-            trust.certificates.is_empty() || certificate.as_ref().is_some_and(|shown| trust.certificates.contains(shown));
-        if let Some(ca) = &trust.ca {
-            let issued = issued_certificate(&database.host, database.port, Some(ca)).await;
-            is_verified &= issued.map_err(|error| CommandError::failed(error.diagnostic()))? == certificate;
+        let is_bound = |server: &DatabaseSpec| {
+            store
+                .password(secret, &address(server), |name| std::env::var(name).ok())
+                .is_ok()
+        };
+        for server in &site.servers {
+            if !is_verified(&server.database, &trust, is_bound(&server.database)).await? {
+                return Err(refuse(
+                    &format!(
+                        "{} was not verified by a certificate of the secret `{secret}`, so that password was not sent",
+                        server.probe.address
+                    ),
+                    &format!("if the server's certificate was replaced, run `peer secret trust {secret}`"),
+                ));
+            }
         }
-        if !is_verified {
-            return Err(refuse(
-                &format!("the server was not verified by a certificate of the secret `{secret}`, so that password was not sent"),
-                &format!("if the server's certificate was replaced, run `peer secret trust {secret}`"),
-            ));
+        let mut binding = SecretBinding::new(&servers, &site, secret).await;
+        if database.tls == TlsMode::Disabled || password.is_some() && trust.certificates.is_empty() {
+            binding.certificates.clear();
         }
+        // The stored password goes only to a server of the job.
+        let login = site.servers[site.primary().unwrap_or_default()].database.clone();
+        let mut admin = primary_session(connector, spec, task, site, options).await?;
         let sql = format!("SELECT host FROM mysql.user WHERE user = {}", quote::text(&database.user));
         let hosts = admin.rows::<String>(sql).await.map_err(failed)?;
         let exists = !hosts.is_empty();
@@ -227,11 +245,10 @@ impl<'a> NewAccount<'a> {
             policy: AccessRequest::new(spec, task, grants.address.clone())
                 .record(earlier.as_ref(), &in_use)
                 .map_err(CommandError::invalid)?,
-            database,
             secret,
             grants,
             admin,
-            certificate: certificate.filter(|_| database.tls != TlsMode::Disabled),
+            binding,
             password,
             exists,
             handles_objects: match task {
@@ -252,14 +269,18 @@ impl<'a> NewAccount<'a> {
         let refused = |error: SecretError| CommandError::failed(error.fault(format!("secret `{}`", self.secret)));
         let file = store.folder().join(format!("{}.toml", self.secret));
         if self.password.is_none() {
-            let trust = ServerTrust::pinning(self.certificate.clone());
+            let trust = ServerTrust::pinning(self.binding.certificates.clone());
             let password = NewPassword::Text(password.clone());
             store
-                .set(self.secret, &[address(self.database)], &trust, &self.policy, password)
+                .set(self.secret, &self.binding.endpoints, &trust, &self.policy, password)
                 .map_err(refused)?;
         }
         if file.exists() {
+            store
+                .extend(self.secret, &self.binding.endpoints, &self.binding.certificates)
+                .map_err(refused)?;
             store.record(self.secret, &self.policy).map_err(refused)?;
+            self.binding.announce();
             let uses = Vec::from_iter(self.handles_objects.then_some(SecretUse::Switch));
             let policy = store.allow(self.secret, &uses, &[]).map_err(refused)?;
             terminal::eprint_line(&format!("The secret `{}` allows {policy}.", self.secret));
@@ -287,6 +308,61 @@ impl<'a> NewAccount<'a> {
         self.admin.close().await;
         Ok(file)
     }
+}
+
+/// Whether a server passes the checks of an existing secret. The certificate of a server that the secret is about to gain is one that
+/// the administrator has just accepted.
+async fn is_verified(server: &DatabaseSpec, trust: &ServerTrust, is_bound: bool) -> Result<bool, CommandError> {
+    let shown = &server.tls_certificate;
+    if let Some(ca) = &trust.ca {
+        let issued = issued_certificate(&server.host, server.port, Some(ca)).await;
+        if issued.map_err(|error| CommandError::failed(error.diagnostic()))? != *shown {
+            return Ok(false);
+        }
+    }
+    Ok(trust.certificates.is_empty()
+        || shown
+            .as_ref()
+            .is_some_and(|shown| !is_bound || trust.certificates.contains(shown)))
+}
+
+/// Returns a session on the server from which the account reaches all of the task's servers.
+async fn primary_session(
+    connector: &Connector,
+    spec: &JobSpec,
+    task: Task,
+    mut site: SiteLogin,
+    options: &PrintGrants,
+) -> Result<Session, CommandError> {
+    if let Some(named) = options.primary.as_ref().filter(|_| task == Task::Source) {
+        let usage = || {
+            CommandError::usage(
+                "--primary",
+                &format!("`{}`", one_line(named)),
+                "HOST:PORT",
+                "--primary db1:3306",
+            )
+        };
+        let server = DatabaseSpec {
+            tls_certificate: None,
+            ..spec.database(task).at(&host_and_port(named).ok_or_else(usage)?)
+        };
+        let mut admin = options.admin.clone();
+        admin.trust_server.push(address(&server));
+        let mut primary = SiteLogin::open(connector, spec, task, &[server], &admin).await?;
+        let index = primary.primary().map_err(CommandError::failed)?;
+        return Ok(primary.servers.swap_remove(index).session);
+    }
+    let upstream = site.servers.iter().find_map(|server| server.probe.live_upstream());
+    let index = site.top().map_err(|refusal| {
+        let fix = match upstream.filter(|_| task == Task::Source) {
+            Some(upstream) => Action::rerun(&["--primary", upstream])
+                .note("This creates the account on the primary. Created on a replica, it would be an errant transaction."),
+            None => refusal.fix.clone(),
+        };
+        CommandError::failed(Diagnostic { fix, ..refusal }.with_detail("nothing was changed"))
+    })?;
+    Ok(site.servers.swap_remove(index).session)
 }
 
 fn failed(error: peer_mysql::error::Error) -> CommandError {

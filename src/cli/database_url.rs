@@ -1,5 +1,6 @@
-//! The URLs of `peer copy` and `peer init`: `mysql://USER:PASSWORD@HOST:PORT/SCHEMA`, `kafka://HOST:PORT/TOPIC_PREFIX` and `-`.
+//! The URLs of `peer copy` and `peer init`: `mysql://USER:PASSWORD@HOST:PORT[,HOST:PORT…]/SCHEMA`, `kafka://HOST:PORT/TOPIC_PREFIX` and `-`.
 
+use std::iter::once;
 use std::path::PathBuf;
 
 use peer_flow::login::secrets;
@@ -36,8 +37,12 @@ pub(super) struct DatabaseUrl {
     pub kind: UrlKind,
     pub host: String,
     pub port: u16,
+    /// The other servers of a list.
+    pub others: Vec<(String, u16)>,
     pub user: Option<String>,
     pub password: Option<String>,
+    /// A password that the user has given for another server of the same site. Like a stored one, it goes only to an accepted server.
+    pub site_password: Option<String>,
     /// The schema, or the prefix of the topics.
     pub path: Option<String>,
     /// `?tls=`, a value of `tls` in a job file.
@@ -104,6 +109,12 @@ impl DatabaseUrl {
         secrets::endpoint(&self.host, self.port)
     }
 
+    /// Returns the addresses of all servers.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let others = self.others.iter().map(|(host, port)| secrets::endpoint(host, *port));
+        once(self.address()).chain(others).collect()
+    }
+
     /// Returns a server of a job file. `trusted` holds the values of `--trust-server`.
     pub(super) fn from_database(database: &DatabaseSpec, trusted: &[String]) -> Self {
         let address = secrets::endpoint(&database.host, database.port);
@@ -128,6 +139,27 @@ impl DatabaseUrl {
 
     /// Parses one URL. The error has the name of the invalid part, and its value.
     fn parse(text: &str) -> Result<Self, (&'static str, String)> {
+        let (scheme, rest) = text.split_once("://").unwrap_or_default();
+        let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let (account, hosts) = authority.split_at(authority.rfind('@').map_or(0, |index| index + 1));
+        let Some((first, others)) = hosts.split_once(',') else {
+            return Self::parse_single(text);
+        };
+        let mut url = Self::parse_single(&format!("{scheme}://{account}{first}{tail}"))?;
+        for other in others.split(',') {
+            let other = Self::parse_single(&format!("{scheme}://{other}"))?;
+            url.others.push((other.host, other.port));
+        }
+        if url.certificate.is_some() || url.socket.is_some() {
+            return Err((
+                "query",
+                "`certificate` or `socket`, which identify one server, with several hosts".to_owned(),
+            ));
+        }
+        Ok(url)
+    }
+
+    fn parse_single(text: &str) -> Result<Self, (&'static str, String)> {
         if text == "-" {
             return Ok(Self::at(UrlKind::Stdout, "stdout", 1));
         }
@@ -239,6 +271,16 @@ mod tests {
     }
 
     #[test]
+    fn reads_a_list_of_hosts() {
+        let (source, _) = DatabaseUrl::pair("mysql://me:a,b@db1,db2:3307,[::1]/sh,op", "-").expect("valid");
+        assert_eq!(source.addresses(), ["db1:3306", "db2:3307", "[::1]:3306"]);
+        assert_eq!(
+            (source.password.as_deref(), source.path.as_deref()),
+            (Some("a,b"), Some("sh,op"))
+        );
+    }
+
+    #[test]
     fn malformed_url_error_does_not_echo_url() {
         for (url, part) in [
             ("me:secret@old/shop", "scheme"),
@@ -250,6 +292,7 @@ mod tests {
             ("mysql://me:secret@old:99999/shop", "port"),
             ("mysql://me:1/secret@old/shop", "password or schema"),
             ("mysql:///shop", "host"),
+            ("mysql://me:secret@old,/shop", "host"),
             ("mysql://me:secret@old/shop?ssl=1", "query"),
             ("mysql://me:secret@old/shop?certificate=abc", "parameter `certificate`"),
             ("mysql://me:secret@old/shop?socket=/run/a", "parameter `socket`"),

@@ -20,15 +20,16 @@ use crate::telemetry::terminal;
 const HELP: &str = "Example: peer init mysql://db1/shop mysql://db2/shop
 
 The job logs in as the user in each URL; the default is a dedicated account.
+For a site with several servers, list them all: mysql://db1,db2,db3/shop
 The target may also be kafka://HOST:PORT/TOPIC_PREFIX. No server is contacted.";
 
 /// Write a job file from two URLs
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
 pub struct Init {
-    /// mysql://[USER@]HOST[:PORT][/SCHEMA]; without a schema, all user schemas
+    /// mysql://[USER@]HOST[:PORT][,…][/SCHEMA]; without a schema, all user schemas
     source: String,
-    /// mysql://[USER@]HOST[:PORT][/SCHEMA]
+    /// mysql://[USER@]HOST[:PORT][,…][/SCHEMA]
     target: String,
     /// Name of the job [default: the schema]
     #[arg(long, value_parser = job_name)]
@@ -287,10 +288,15 @@ impl<'a> NewJob<'a> {
             UrlKind::Mysql => {
                 // MySQL limits user names to 32 characters.
                 let user = url.user.clone().unwrap_or_else(|| format!("peer_{:.20}_{side}", self.name.0));
-                (vec![("host", json!(url.host), ""), ("port", json!(url.port), "")], Some(user))
+                let keys = if url.others.is_empty() {
+                    vec![("host", json!(url.host), ""), ("port", json!(url.port), "")]
+                } else {
+                    vec![("hosts", json!(url.addresses()), "the job follows the primary")]
+                };
+                (keys, Some(user))
             }
             UrlKind::Kafka | UrlKind::Stdout => (
-                vec![("kind", json!("kafka"), ""), ("brokers", json!([url.address()]), "")],
+                vec![("kind", json!("kafka"), ""), ("brokers", json!(url.addresses()), "")],
                 url.user.clone(),
             ),
         };

@@ -1,7 +1,7 @@
 //! Logs the user of the command line in to a MySQL server: finds the password, and remembers the server's certificate, as ssh does.
 //!
 //! Anyone may have written a job file. A server that such a file names is used with the user's password or operating system
-//! identity only after the user has accepted it, and is verified against `known_servers` whatever TLS settings the file has.
+//! identity only after the user has accepted it, and a server in `known_servers` is verified whatever TLS settings the file has.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
+use itertools::Itertools;
 use nix::unistd::{User, geteuid};
 use peer_flow::login::secrets;
 use peer_flow::text_file::TextReader;
@@ -51,6 +52,8 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
     let (certificate, is_new) = match (&url.certificate, url.tls) {
         (Some(given), _) if has_own_settings => (Some(given.clone()), false),
         (None, Some(TlsMode::Disabled | TlsMode::VerifyCa | TlsMode::VerifyIdentity)) if has_own_settings => (None, false),
+        // A job file cannot turn off TLS for a server whose certificate the user knows.
+        (None, Some(TlsMode::Disabled)) if matches!(known.check(&url.address(), None), Ok(true)) => (None, false),
         _ => {
             let shown = match &local {
                 Some(local) => local.certificate.clone(),
@@ -130,6 +133,18 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
         ));
     }
     Ok((database, session))
+}
+
+/// Extends what the user has accepted for a proxy that presented `shown` to the certificates of the other servers behind it.
+pub(super) fn remember_alternatives(address: &str, shown: &str, others: &[String]) -> io::Result<()> {
+    for file in ["known_servers", "accepted_servers"].map(KnownServers::for_user) {
+        if file.contains(address, &pin(shown)) {
+            for other in others.iter().filter(|other| !file.contains(address, &pin(other))) {
+                file.add(address, &pin(other))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn pin(digits: &str) -> String {
@@ -331,7 +346,8 @@ fn stored_account(url: &DatabaseUrl, side: &str) -> Result<(String, Option<Strin
         );
         return Err(CommandError::usage(&format!("user of the {side}"), "nothing", "", &fix));
     };
-    let found = url.password.clone().or_else(|| from_environment(&variable(side)));
+    let given = url.password.clone().or_else(|| url.site_password.clone());
+    let found = given.or_else(|| from_environment(&variable(side)));
     match found.or_else(|| from_environment("MYSQL_PWD").filter(|_| is_mysql)) {
         None => Ok((user, options_for(url)?.remove("password"))),
         found => Ok((user, found)),
@@ -374,7 +390,7 @@ fn variable(side: &str) -> String {
     format!("PEER_{}_PASSWORD", side.to_uppercase())
 }
 
-/// A file with a line `HOST:PORT sha256:…` for each server that the user has logged in to.
+/// A file with a line `HOST:PORT sha256:…` for each server that the user has logged in to. A proxy has one for each server behind it.
 struct KnownServers {
     file: PathBuf,
 }
@@ -395,16 +411,24 @@ impl KnownServers {
             Err(error) if !error.is_missing() => return Err(unreadable("file", &self.file, &error)),
             text => text.unwrap_or_default(),
         };
-        let mut lines = (1..)
+        let lines = (1..)
             .zip(text.lines())
             .filter_map(|(number, line)| Some((number, line.split_once(' ')?)));
-        let Some((number, (_, remembered))) = lines.find(|(_, (server, _))| server.eq_ignore_ascii_case(address)) else {
+        let own: Vec<_> = lines
+            .filter(|(_, (server, _))| server.eq_ignore_ascii_case(address))
+            .collect();
+        let Some((_, (_, remembered))) = own.first() else {
             return Ok(true);
         };
-        if shown.is_some() && secrets::fingerprint(remembered.trim()).as_deref() == shown {
+        if shown.is_some()
+            && own
+                .iter()
+                .any(|(_, (_, pin))| secrets::fingerprint(pin.trim()).as_deref() == shown)
+        {
             return Ok(false);
         }
-        let repair = format!("delete line {number} of {}", self.file.display());
+        let numbers = own.iter().map(|(number, _)| number).join(" and line ");
+        let repair = format!("delete line {numbers} of {}", self.file.display());
         Err(impersonation(address, shown, remembered, &repair))
     }
 

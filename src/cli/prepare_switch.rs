@@ -4,7 +4,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use crate::cli::site_login::SiteLogin;
 use peer_cluster::cutover::TargetSetting;
+use peer_mysql::connector::Connector;
 use peer_replication::check::{GrantRequirement, JobGrants};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
@@ -91,9 +93,14 @@ async fn log_in<'a>(
         );
         return Err(CommandError::local(side_of(task), "a database group", "", &fix));
     }
-    let server = (server.host.clone(), server.port);
-    Approval::new(spec, task, &server).require(peer, switch.admin_login())?;
-    Administrator::log_in(spec, task, &server, switch.admin_login(), log).await
+    let admin = switch.admin_login();
+    let servers = spec.servers(task);
+    for server in &servers {
+        Approval::new(spec, task, &(server.host.clone(), server.port)).require(peer, admin)?;
+    }
+    let site = SiteLogin::open(&Connector::for_command(), spec, task, &servers, admin).await?;
+    let primary = &site.servers[site.top().map_err(CommandError::failed)?];
+    Ok(Administrator::new(spec, task, &primary.database, log))
 }
 
 async fn change_settings(target: &Administrator<'_>, settings: &[TargetSetting]) -> Result<(), CommandError> {

@@ -331,8 +331,13 @@ async fn close(source: &mut Administrator<'_>, spec: &JobSpec, plan: &RejoinView
         .await?
         .survey;
     if survey.is_replica {
-        let found = "the old source is a running replica, and read_only does not stop replicated writes";
-        return Err(rejoin_refused(job, found, format!("run STOP REPLICA on {address}")));
+        let found = "the old source is a replica or a secondary, and read_only does not stop replicated writes";
+        let fix = if survey.is_group_member {
+            format!("make {address} the primary of its group")
+        } else {
+            format!("run STOP REPLICA and RESET REPLICA ALL on {address}")
+        };
+        return Err(rejoin_refused(job, found, fix));
     }
     let unreadable = objects
         .unreadable

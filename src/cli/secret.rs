@@ -19,7 +19,7 @@ use peer_replication::secret::{AccessRequest, SecretPolicy, SecretUse};
 use crate::cli::address::is_peer_configured;
 use crate::cli::client::{Client, PeerFlags};
 use crate::cli::input::read_job_file;
-use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates};
+use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates, more_pins};
 use crate::commands::error::CommandError;
 use crate::config::job::parse_job;
 use crate::node;
@@ -67,7 +67,7 @@ pub enum SecretCommand {
         #[command(flatten)]
         place: SecretLocation,
     },
-    /// Allow more uses or schemas for a secret; to replace the lists, use `set`
+    /// Allow more uses, schemas or databases for a secret; to replace the lists, use `set`
     #[command(after_help = "Example: peer secret allow orders-src --use write,switch")]
     Allow {
         /// Name of the secret
@@ -77,12 +77,15 @@ pub enum SecretCommand {
             long = "use",
             value_name = "USE",
             value_delimiter = ',',
-            required_unless_present = "schemas"
+            required_unless_present_any = ["schemas", "endpoints"]
         )]
         uses: Vec<SecretUse>,
         /// A schema to add, if the secret is limited to certain schemas; may be repeated
         #[arg(long = "schema", value_name = "SCHEMA")]
         schemas: Vec<String>,
+        /// Another database that the password may be sent to; the certificate that it presents now is trusted; may be repeated
+        #[arg(long = "for", value_name = "HOST:PORT")]
+        endpoints: Vec<String>,
         /// Where the peer is.
         #[command(flatten)]
         place: SecretLocation,
@@ -107,6 +110,9 @@ pub enum SecretCommand {
     Trust {
         /// Name of the secret
         name: String,
+        /// Keep the trusted certificates, and add those of these servers behind a proxy [default: the secret's databases]
+        #[arg(long, value_name = "HOST:PORT", num_args = 0.., conflicts_with = "server_ca")]
+        add: Option<Vec<String>>,
         #[command(flatten)]
         ca: CaFlags,
         /// Where the peer is.
@@ -231,11 +237,15 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             name,
             uses,
             schemas,
+            endpoints,
             place,
         } => {
-            let policy = store(place)?
-                .allow(name, uses, schemas)
-                .map_err(|error| refuse(name, &error))?;
+            let store = store(place)?;
+            if !endpoints.is_empty() {
+                let endpoints = endpoints.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+                add_endpoints(&store, name, &endpoints)?;
+            }
+            let policy = store.allow(name, uses, schemas).map_err(|error| refuse(name, &error))?;
             print_policy(&policy, is_json);
             Ok(())
         }
@@ -245,7 +255,28 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             print_policy(&policy, is_json);
             Ok(())
         }
-        SecretCommand::Trust { name, ca, place } => {
+        SecretCommand::Trust {
+            name,
+            add: Some(servers),
+            place,
+            ..
+        } => {
+            let store = store(place)?;
+            let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
+            let servers = servers.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+            let certificates = more_pins(&listed(&store, name)?, if servers.is_empty() { &endpoints } else { &servers })?;
+            let file = store.extend(name, &[], &certificates).map_err(|error| refuse(name, &error))?;
+            print_result(
+                name,
+                "password",
+                &endpoints,
+                &listed(&store, name)?.trust.certificates,
+                &file,
+                is_json,
+            );
+            Ok(())
+        }
+        SecretCommand::Trust { name, ca, place, .. } => {
             let store = store(place)?;
             let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
             let ca = ca.resolve(&endpoints)?;
@@ -277,6 +308,29 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             Ok(())
         }
     }
+}
+
+fn listed(store: &SecretStore, name: &str) -> Result<ListedSecret, CommandError> {
+    // Unlike the list, this says why a secret is missing or unusable.
+    store.endpoints(name).map_err(|error| refuse(name, &error))?;
+    let all = store.list().map_err(|error| refuse(name, &error))?;
+    Ok(all.into_iter().find(|secret| secret.name == name).unwrap_or_default())
+}
+
+/// Binds a secret to more databases. Their certificates are pinned only if the secret recognizes its servers that way.
+fn add_endpoints(store: &SecretStore, name: &str, endpoints: &[String]) -> Result<(), CommandError> {
+    let secret = listed(store, name)?;
+    let mut certificates = Vec::new();
+    if secret.trust.socket.is_some() || !secret.trust.certificates.is_empty() {
+        for endpoint in endpoints.iter().filter(|endpoint| !secret.endpoints.contains(endpoint)) {
+            certificates.extend(more_pins(&secret, std::slice::from_ref(endpoint))?);
+        }
+    }
+    store
+        .extend(name, endpoints, &certificates)
+        .map_err(|error| refuse(name, &error))?;
+    terminal::eprint_line(&format!("The secret is for {}.", listed(store, name)?.endpoints.join(", ")));
+    Ok(())
 }
 
 /// Returns what a job file asks of the server for which it names the secret `name`.

@@ -140,6 +140,29 @@ fn rebind_pins(name: &str, endpoints: &[String], before: &ListedSecret) -> Resul
     Ok(pins.into_iter().collect())
 }
 
+/// Returns the certificates of `servers`, which an existing secret is to trust too.
+///
+/// # Errors
+/// The secret recognizes its servers in another way, or none of the servers presents a certificate.
+pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<Vec<String>, CommandError> {
+    let refuse = |found: &str, fix: &str| CommandError::local(&format!("secret `{}`", secret.name), found, "", fix);
+    if secret.trust.socket.is_some() {
+        return Err(refuse("it logs in through a socket", "store one secret for each server"));
+    }
+    if secret.trust.ca.is_some() {
+        return Err(refuse(
+            "it trusts a CA instead of single certificates",
+            "give the server a certificate from that CA",
+        ));
+    }
+    let certificates = fetch_certificates(servers, &secret.name)?;
+    if certificates.is_empty() {
+        let found = format!("no certificate from {}, so nothing was changed", servers.join(", "));
+        return Err(refuse(&found, "run the command when the server is reachable and has TLS"));
+    }
+    Ok(certificates)
+}
+
 /// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.
 pub(super) fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
     let runtime = command_runtime()?;

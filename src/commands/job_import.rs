@@ -140,7 +140,7 @@ fn has_same_login(old: &JobSpec, new: &JobSpec, task: Task) -> bool {
     let others = |spec: &JobSpec| match (task, &spec.sink.kind) {
         (Task::Source, _) => (spec.source.standbys.clone(), None),
         (Task::Sink, SinkSpec::Kafka(sink)) => (sink.other_brokers.clone(), Some(sink.sasl)),
-        (Task::Sink, SinkSpec::Mysql(_)) => (Vec::new(), None),
+        (Task::Sink, SinkSpec::Mysql(sink)) => (sink.standbys.clone(), None),
     };
     let before = old.database(task);
     let after = new.database(task);

@@ -90,6 +90,7 @@ fn with_known_databases(spec: &JobSpec, known: &[JobSpec], roster: &[Member]) ->
         is_same(&spec.source.endpoint, &known.source.endpoint)
             && spec.source.standbys == known.source.standbys
             && is_same(spec.sink.endpoint(), known.sink.endpoint())
+            && spec.sink.as_mysql().map(|sink| &sink.standbys) == known.sink.as_mysql().map(|sink| &sink.standbys)
             && has_same_names(spec, known)
             && stays_in_approved_sites(spec, known, roster)
     })?;
@@ -132,7 +133,7 @@ fn is_same(wanted: &DatabaseSpec, known: &DatabaseSpec) -> bool {
 fn has_same_targets(spec: &JobSpec, old: &JobSpec) -> bool {
     spec.name == old.name
         && spec.source.endpoint == old.source.endpoint
-        && spec.sink.endpoint() == old.sink.endpoint()
+        && spec.sink.servers() == old.sink.servers()
         && has_same_names(spec, old)
         && existing_table(spec) == existing_table(old)
         && spec.source.start == old.source.start

@@ -14,7 +14,7 @@ use mysql_common::constants::CapabilityFlags;
 use peer_flow::login::credentials::Credentials;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::authentication::Identity;
@@ -35,11 +35,41 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct DriverProxy {
     identity: Option<Identity>,
+    greeted_as: String,
     budget: ResponseBudget,
-    _is_used: oneshot::Sender<()>,
+    loans: mpsc::Sender<Loan>,
+}
+
+/// A request for the server's socket. The connection is closed unless the borrower returns it.
+struct Loan {
+    lend: oneshot::Sender<Box<dyn Socket>>,
+    returned: oneshot::Receiver<Box<dyn Socket>>,
 }
 
 impl DriverProxy {
+    /// Lets `work` talk to the server directly. The driver must be idle.
+    pub(crate) async fn bypass<T>(
+        &self,
+        address: &str,
+        work: impl AsyncFnOnce(&mut PacketSocket) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let (lend, lent) = oneshot::channel();
+        let (give_back, returned) = oneshot::channel();
+        drop(self.loans.send(Loan { lend, returned }).await);
+        let socket = lent.await.map_err(|_| Error::lost(address, "connection closed"))?;
+        let mut packets = PacketSocket::from_boxed(socket, address.to_owned());
+        let outcome = work(&mut packets).await;
+        if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+            drop(give_back.send(packets.into_socket()));
+        }
+        outcome
+    }
+
+    /// The version in the greeting.
+    pub(crate) fn greeted_as(&self) -> &str {
+        &self.greeted_as
+    }
+
     /// Limits the bytes that the server may send until this is called again. Exceeding the limit closes the connection.
     pub(crate) fn limit_response(&self, bytes: usize) {
         self.budget.set(bytes);
@@ -100,32 +130,47 @@ async fn start_proxy(spec: &Database, credentials: &Credentials, driver: UnixStr
     };
     let entered = server.log_in(credentials, spec.connector().tls_offers(), terms).await?;
     driver.write(&entered.ok).await?;
-    let (is_used, is_over) = oneshot::channel();
+    let (loans, requested) = mpsc::channel(1);
     let budget = ResponseBudget::default();
     budget.set(FIRST_ANSWERS_BYTES_MAX);
     let guard = ResponseGuard::new(budget.clone());
     // The task ends at most `CLOSE_TIMEOUT` after the `DriverProxy` is dropped.
-    tokio::spawn(forward(driver.into_socket(), entered.packets.into_socket(), guard, is_over));
+    tokio::spawn(forward(driver.into_socket(), entered.packets.into_socket(), guard, requested));
     Ok(DriverProxy {
         identity: (!credentials.password.is_empty() || credentials.socket().is_some()).then_some(entered.identity),
+        greeted_as: entered.version,
         budget,
-        _is_used: is_used,
+        loans,
     })
 }
 
-/// Forwards bytes in both directions until one side closes or the passage is dropped.
-async fn forward(driver: Box<dyn Socket>, server: Box<dyn Socket>, mut guard: ResponseGuard, is_over: oneshot::Receiver<()>) {
-    let (from_driver, to_driver) = tokio::io::split(driver);
-    let (from_server, to_server) = tokio::io::split(server);
-    let dropped = async {
-        drop(is_over.await);
-        // Leave time for the driver's `COM_QUIT`, which it sends from a separate task.
-        sleep(CLOSE_TIMEOUT).await;
-    };
-    tokio::select! {
-        () = copy(from_driver, to_server, |_| true) => {}
-        () = copy(from_server, to_driver, |bytes| guard.admits(bytes)) => {}
-        () = dropped => {}
+/// Forwards bytes in both directions until one side closes or the `DriverProxy` is dropped.
+async fn forward(
+    mut driver: Box<dyn Socket>,
+    mut server: Box<dyn Socket>,
+    mut guard: ResponseGuard,
+    mut loans: mpsc::Receiver<Loan>,
+) {
+    loop {
+        let (from_driver, to_driver) = tokio::io::split(&mut driver);
+        let (from_server, to_server) = tokio::io::split(&mut server);
+        let requested = async {
+            let loan = loans.recv().await;
+            if loan.is_none() {
+                // Leave time for the driver's `COM_QUIT`, which it sends from a separate task.
+                sleep(CLOSE_TIMEOUT).await;
+            }
+            loan
+        };
+        let loan = tokio::select! {
+            () = copy(from_driver, to_server, |_| true) => None,
+            () = copy(from_server, to_driver, |bytes| guard.admits(bytes)) => None,
+            loan = requested => loan,
+        };
+        let Some(Loan { lend, returned }) = loan else { return };
+        drop(lend.send(server));
+        let Ok(socket) = returned.await else { return };
+        server = socket;
     }
 }
 

@@ -477,6 +477,21 @@ impl Error {
         }
     }
 
+    /// Returns whether the server is starting, shutting down, or outside its group or cluster.
+    pub(crate) fn is_not_ready(&self) -> bool {
+        matches!(self.server_code(), Some(1047 | 1053 | 3032 | 3168))
+    }
+
+    /// Returns whether the server has refused a write, as a demoted primary does.
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(self.server_code(), Some(1290 | 1836))
+    }
+
+    /// Returns whether Group Replication has refused a commit, which it does if the transaction is too large.
+    pub(crate) fn is_refused_by_group(&self) -> bool {
+        self.server_code() == Some(3100)
+    }
+
     /// Returns whether the server or the account has reached its limit of connections.
     pub(crate) fn is_connection_limit(&self) -> bool {
         matches!(self.server_code(), Some(1040 | 1203 | 1226))
@@ -752,8 +767,9 @@ fn transaction_suffix(gtid: &str, others: u64) -> String {
 
 /// Errors whose messages name only accounts, objects and limits. The errors in `RIGHTS` and `LOGIN_REFUSED` are equally safe. Any
 /// other message may quote a row value, such as "Duplicate entry".
-const WITHOUT_VALUES: [u16; 19] = [
-    1021, 1040, 1049, 1053, 1095, 1114, 1129, 1130, 1146, 1153, 1203, 1205, 1213, 1226, 1236, 1290, 1317, 3032, 3159,
+const WITHOUT_VALUES: [u16; 24] = [
+    1021, 1040, 1049, 1053, 1095, 1114, 1129, 1130, 1146, 1153, 1203, 1205, 1213, 1226, 1236, 1290, 1317, 2002, 2003, 2005, 3032,
+    3098, 3100, 3159,
 ];
 
 /// The account lacks a privilege.
@@ -775,6 +791,8 @@ fn server_disposition(code: u16) -> Disposition {
         1021 | 1040 | 1114 | 1135 | 1203 | 1226 => Disposition::Unavailable,
         // 1047 Galera node not ready, 1053 shutting down, 3168 starting, 3032 offline mode, 3118 and 4151 account locked.
         1047 | 1053 | 3032 | 3118 | 3168 | 4151 => Disposition::Unavailable,
+        // A proxy without a server.
+        2002 | 2003 | 2005 => Disposition::Unavailable,
         // 1290, 1792 and 1836 read-only.
         1290 | 1792 | 1836 => Disposition::Unavailable,
         // 1037 and 1041 out of memory, 1180, 3100 and 3101 failed commit, 1205 lock wait timeout, 1206 lock table full, 1213 deadlock,

@@ -45,7 +45,7 @@ pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action
     match (certificate, secret) {
         (Some(digits), Some(secret)) => Action::manual(format!("check that sha256:{digits} is what {PRINT_FINGERPRINT}"))
             .then(Action::shell(format!("peer secret trust {secret}")))
-            .note("Trust it on each machine that has the secret."),
+            .note("Do so on each machine that has the secret. With several servers, pass --add."),
         (Some(digits), None) => Action::edit_job(format!(
             "set certificate = \"sha256:{digits}\" next to `host`, if that is what {PRINT_FINGERPRINT}"
         )),
@@ -107,6 +107,8 @@ fn server_fix(code: u16) -> Option<Action> {
         1205 => END_LOCK_HOLDER.into(),
         1213 => Action::nothing("The operation is retried."),
         1290 | 1836 => Action::sql("SET GLOBAL read_only = OFF").note("Do this only if the server is still meant to be written."),
+        3098 => Action::manual("on the source, give the table a primary key, which Group Replication requires").then(Remedy::ResyncTable),
+        3100 => "raise group_replication_transaction_size_limit on every member, if the server's error log says that a transaction exceeds it".into(),
         1021 | 1114 => "free up disk space on the server".into(),
         1153 | 1301 | 3068 => largest_packet(),
         1220 => largest_packet().on(Side::Source),

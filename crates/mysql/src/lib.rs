@@ -14,7 +14,7 @@
 //! | views, programs and accounts for `peer copy` and `peer switch` | [`objects`] |
 //!
 //! All of them use a [`session::Session`]: one connection that is never reconnected, on which every call has a time limit.
-//! A [`connector::Connector`] has what all logins of a peer share.
+//! A [`connector::Connector`] has what all logins of a peer share, and [`topology`] finds the server of a site to use.
 //! [`flavor`] has the differences between servers, and [`error::Error`] says how to react to each failure.
 //!
 //! The large entry points return boxed futures, because an `async fn` is compiled in each crate that awaits it.
@@ -33,6 +33,7 @@ mod driver_proxy;
 pub mod error;
 pub mod error_fix;
 pub mod expiry;
+mod external_proxy;
 pub mod flavor;
 pub mod grants;
 pub mod group_primaries;
@@ -58,8 +59,10 @@ pub mod statement_echo;
 mod storage_engine;
 mod suggested_sql;
 mod tls;
+pub mod topology;
 mod unix_socket;
 pub mod verify;
+mod wide_query;
 
 /// Returns this machine's time in microseconds since the Unix epoch. A row that is read from a table gets this as its commit time.
 pub(crate) fn unix_us() -> u64 {

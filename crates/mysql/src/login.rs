@@ -49,6 +49,8 @@ pub(crate) struct LoggedIn {
     /// The OK packet with which the server accepted the login.
     pub(crate) ok: Vec<u8>,
     pub(crate) identity: Identity,
+    /// The version in the greeting.
+    pub(crate) version: String,
 }
 
 impl<'a> PendingLogin<'a> {
@@ -131,7 +133,13 @@ impl<'a> PendingLogin<'a> {
             allows_cleartext: credentials.trust.cleartext,
         };
         let ok = authentication.run(&mut packets).await?;
-        Ok(LoggedIn { packets, ok, identity })
+        let version = greeting.server_version_str().into_owned();
+        Ok(LoggedIn {
+            packets,
+            ok,
+            identity,
+            version,
+        })
     }
 }
 
@@ -254,8 +262,11 @@ pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -
         if !greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL) {
             return Ok(Vec::new());
         }
-        let capabilities =
-            CapabilityFlags::CLIENT_PROTOCOL_41 | CapabilityFlags::CLIENT_SECURE_CONNECTION | CapabilityFlags::CLIENT_SSL;
+        // MySQL Router closes the connection of a client without `CLIENT_PLUGIN_AUTH`.
+        let capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
+            | CapabilityFlags::CLIENT_SECURE_CONNECTION
+            | CapabilityFlags::CLIENT_PLUGIN_AUTH
+            | CapabilityFlags::CLIENT_SSL;
         packets
             .write(&serialized(&SslRequest::new(capabilities, 1 << 24, COLLATION)))
             .await?;

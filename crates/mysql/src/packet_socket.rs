@@ -30,8 +30,12 @@ pub(crate) struct PacketSocket {
 
 impl PacketSocket {
     pub(crate) fn new(socket: impl Socket + 'static, address: String) -> Self {
+        Self::from_boxed(Box::new(socket), address)
+    }
+
+    pub(crate) fn from_boxed(socket: Box<dyn Socket>, address: String) -> Self {
         Self {
-            socket: Box::new(socket),
+            socket,
             address,
             sequence: 0,
         }

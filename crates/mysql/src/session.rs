@@ -29,9 +29,11 @@ use crate::authentication::Identity;
 use crate::connector::{Connector, Database};
 use crate::driver_proxy::{self, DriverProxy};
 use crate::error::Error;
+use crate::external_proxy;
 use crate::flavor::hosting::{self, Hosting};
 use crate::flavor::{Flavor, SUPPORTED};
 use crate::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
+use crate::wide_query::{self, TextRow};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,6 +75,8 @@ pub struct Session {
     is_gone: bool,
     /// The origin that this session records in a comment on its DDL statements. No comment is added if the origin is local.
     origin: Origin,
+    /// See `guard_definitions`.
+    definition_guard: String,
     /// The schemas that the login's secret allows.
     allowed_schemas: AllowedSchemas,
     ignores_binlog: bool,
@@ -130,6 +134,7 @@ impl Session {
             has_failed: false,
             is_gone: false,
             origin: Origin::default(),
+            definition_guard: String::new(),
             allowed_schemas: credentials.schemas,
             ignores_binlog: spec.ignores_binlog,
         };
@@ -138,7 +143,7 @@ impl Session {
             Err(error) if error.is_connection_gone() => return Err(error),
             outcome => outcome,
         };
-        let (version, uuid) = session.identify_server().await?;
+        let (version, uuid, connection_id) = session.identify_server().await?;
         let Some(flavor) = Flavor::new(&version) else {
             return Err(Error::unsuitable(
                 format!("server {}", session.address),
@@ -149,6 +154,9 @@ impl Session {
         };
         (session.server_uuid, session.version, session.flavor) = (uuid, version, flavor);
         prepared?;
+        if std::mem::replace(&mut session.connection_id, connection_id) != connection_id {
+            external_proxy::require_dedicated(&mut session).await?;
+        }
         session.ensure_settings(BASELINE).await?;
         session.has_failed = false;
         if !flavor.has_variable("server_uuid") {
@@ -157,17 +165,22 @@ impl Session {
         Ok(session)
     }
 
-    /// Returns `VERSION()` and the server's UUID. The UUID is empty on MariaDB, which has no such variable.
-    async fn identify_server(&mut self) -> Result<(String, String), Error> {
+    /// Returns `VERSION()`, the server's UUID, which is empty on MariaDB, and the connection's ID. The ID in the greeting may be a
+    /// proxy's.
+    async fn identify_server(&mut self) -> Result<(String, String, u32), Error> {
         const UNKNOWN_VARIABLE: u16 = 1193;
-        let both = match self.first::<(String, String)>("SELECT VERSION(), @@server_uuid").await {
+        let row = match self.first("SELECT VERSION(), @@server_uuid, CONNECTION_ID()").await {
             Err(error) if error.server_code() == Some(UNKNOWN_VARIABLE) => {
-                let version = self.first::<String>("SELECT VERSION()").await?;
-                version.map(|version| (version, String::new()))
+                self.first("SELECT VERSION(), '', CONNECTION_ID()").await?
             }
             outcome => outcome?,
         };
-        both.ok_or_else(|| self.unexpected("no row", "the server's version and uuid"))
+        row.ok_or_else(|| self.unexpected("no row", "the server's version and uuid"))
+    }
+
+    /// The version in the greeting, which may be a proxy's.
+    pub(crate) fn greeted_as(&self) -> &str {
+        self.proxy.greeted_as()
     }
 
     /// Derives a UUID for a server that has none, from the properties that distinguish it from other servers.
@@ -242,7 +255,7 @@ impl Session {
     }
 
     /// Returns the server and the login of this session.
-    pub(crate) fn database(&self) -> &Database {
+    pub fn database(&self) -> &Database {
         &self.database
     }
 
@@ -278,6 +291,11 @@ impl Session {
         self.origin = origin;
     }
 
+    /// From now on `statement` is sent in the same packet before each DDL statement, which does not run if it fails.
+    pub(crate) fn guard_definitions(&mut self, statement: &str) {
+        self.definition_guard = format!("{statement}; ");
+    }
+
     pub(crate) fn allowed_schemas(&self) -> &AllowedSchemas {
         &self.allowed_schemas
     }
@@ -297,10 +315,18 @@ impl Session {
             let start = statement.get(..word.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
         };
-        if self.origin.is_local() || !DEFINING.iter().any(begins_with) {
+        if !DEFINING.iter().any(begins_with) {
             return Cow::Borrowed(statement);
         }
-        Cow::Owned([self.origin.comment().as_bytes(), statement].concat())
+        Cow::Owned([self.definition_guard.as_bytes(), self.origin_mark().as_bytes(), statement].concat())
+    }
+
+    fn origin_mark(&self) -> String {
+        if self.origin.is_local() {
+            String::new()
+        } else {
+            self.origin.comment()
+        }
     }
 
     /// Runs a single statement that came from another server. It is sent as a prepared statement, because only that guarantees
@@ -309,13 +335,8 @@ impl Session {
         if let Some(echo) = self.connector().echo() {
             echo.print(&String::from_utf8_lossy(text));
         }
-        let mark = if self.origin.is_local() {
-            String::new()
-        } else {
-            self.origin.comment()
-        };
-        let mut sql = String::from("SET @peer_statement = ");
-        quote::push_hex(&mut sql, &[mark.as_bytes(), text].concat());
+        let mut sql = format!("{}SET @peer_statement = ", self.definition_guard);
+        quote::push_hex(&mut sql, &[self.origin_mark().as_bytes(), text].concat());
         sql.push_str("; PREPARE peer_statement FROM @peer_statement; EXECUTE peer_statement; DEALLOCATE PREPARE peer_statement");
         self.with_timeout(limit, "a schema change", async |conn| conn.query_drop(sql).await)
             .await
@@ -445,12 +466,20 @@ impl Session {
         outcome
     }
 
-    /// Returns the rows of SHOW REPLICA STATUS whose applier runs. It needs REPLICATION CLIENT.
-    pub(crate) async fn running_replica_channels(&mut self) -> Result<Vec<Row>, Error> {
-        let (sql, column) = self.flavor.replica_status();
-        let mut channels = self.rows(sql).await?;
-        channels.retain(|channel| text_of(channel, column).as_deref() == Some("Yes"));
-        Ok(channels)
+    /// Like `rows`, for a result with many columns. See `wide_query`.
+    pub(crate) async fn wide_rows(&mut self, sql: &str) -> Result<Vec<TextRow>, Error> {
+        let had_failed = std::mem::replace(&mut self.has_failed, true);
+        let querying = async {
+            let _idle = self.driver.lock().await;
+            self.proxy
+                .bypass(&self.address, async |packets| wide_query::run(packets, sql).await)
+                .await
+        };
+        let outcome = timeout(CALL_TIMEOUT, querying).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(Error::timed_out(&self.address, "a query", CALL_TIMEOUT)));
+        self.is_gone |= matches!(&outcome, Err(error) if error.is_connection_gone());
+        self.has_failed = had_failed || self.is_gone;
+        outcome
     }
 
     /// Pings the server whenever the session is idle. This allows a short `wait_timeout`: the server then ends the session and
@@ -596,10 +625,15 @@ async fn open(
     Ok((conn, proxy))
 }
 
-/// A connection that is lost during the login counts as unreachable.
+/// A connection that is lost during the login counts as unreachable, and so does a proxy without a server.
 fn connect_error(error: Error) -> Error {
     match error {
         Error::Lost { address, reason } => Error::Unreachable { address, reason },
+        Error::Server {
+            address, code, message, ..
+        } if external_proxy::NO_SERVER.contains(&code) => {
+            Error::unreachable(address, format!("the proxy has no server: {message}"))
+        }
         other => other,
     }
 }

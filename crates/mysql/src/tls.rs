@@ -120,7 +120,12 @@ pub(crate) fn handshake_error(address: &str, error: &std::io::Error) -> Error {
             Action::edit_job(SET_CA)
         }
         Some(rustls::Error::InvalidCertificate(_)) => "install a current certificate for this host name on the server".into(),
-        _ => "add TLS 1.2, which MySQL supports as of 5.7.28, to the server's `tls_version`".into(),
+        // A proxy without a server closes the connection at any time.
+        None if error.kind() != std::io::ErrorKind::InvalidData => {
+            return Error::lost(address, format!("during the TLS handshake: {error}"));
+        }
+        _ => Action::manual("on the server, allow TLS 1.3, or TLS 1.2 with an ECDHE cipher such as ECDHE-RSA-AES128-GCM-SHA256")
+            .note("If its build has neither, set tls = \"disabled\" in the job file, or add ?tls=disabled to the URL."),
     };
     failed(error.to_string(), fix)
 }

@@ -16,6 +16,7 @@
 //! | Question | Module |
 //! |---|---|
 //! | May the job start, and which privileges does it need? | [`check`], [`secret`] |
+//! | Which server of a site does it use? | [`topology`] |
 //! | Which tables, columns and rows does it replicate? | [`scope`] |
 //! | How are copied rows merged with concurrent changes? | [`copy`], and [`resync`] for a table that already has rows |
 //! | What may it do to a target table? | [`contract`] |
@@ -52,5 +53,6 @@ pub mod secret;
 pub mod serialization;
 pub mod stream;
 pub mod text;
+pub mod topology;
 pub mod verify;
 pub mod wire;

@@ -359,7 +359,8 @@ impl Driver<'_> {
     /// Checks that the target still has all transactions that were drained from the source. The target's address may now point to
     /// a lagging replica, or the target may have lost transactions in a crash.
     async fn expect_drained_target(&mut self) -> Result<(), Diagnostic> {
-        let executed = self.servers.target.inspect().await?.executed;
+        let ServerReply { executed, address, .. } = self.servers.target.inspect().await?;
+        self.state.target = address;
         let found = self.target_evidence(executed).await?;
         let missing = self.state.target_executed.subtract(&found);
         if missing.is_empty() {

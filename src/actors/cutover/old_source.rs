@@ -12,6 +12,7 @@ use peer_mysql::source::binlog::ReaderOptions;
 use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{ServerCommand, SourceViolation};
 use peer_replication::job::Task;
+use peer_replication::topology::ServerRole;
 use tokio::time::sleep;
 use tracing::{debug, error};
 
@@ -46,8 +47,9 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
         if let Ok(mut reply) = ask(None, ServerCommand::Inspect).await {
             let known = OldSource::of(&current);
             let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
-            // Once the primary is read-only, it cannot be told from its replicas.
-            if let Some(mut promotion) = moved.filter(|_| reply.is_writable || known.is_none()) {
+            // Outside a group, a read-only primary cannot be told from a replica that has been detached.
+            let is_elected = reply.probe.as_ref().is_some_and(|probe| probe.role() == ServerRole::Primary);
+            if let Some(mut promotion) = moved.filter(|_| reply.is_writable || is_elected || known.is_none()) {
                 promotion.source = reply.address.clone();
                 promotion.revision = promotion.revision.saturating_add(1);
                 drop(peer.jobs().publish(job, promotion.publication(record.incarnation)).await);

@@ -5,6 +5,7 @@ use peer_cluster::job_table::HoldKind;
 use peer_replication::cutover::failback::is_reversible;
 use peer_replication::ids::JobName;
 use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::database::have_common_server;
 use peer_replication::job::{JobSpec, StartPoint, Task};
 
 use crate::actors::handle::PeerHandle;
@@ -43,20 +44,17 @@ pub(super) fn other_jobs(peer: &PeerHandle, job: &JobName) -> Vec<AffectedJob> {
 
 /// Returns the names of the other jobs that keep a standby of the same source on the same target, and are not stopped.
 pub(crate) fn parallel_jobs(peer: &PeerHandle, spec: &JobSpec) -> Vec<String> {
-    let is_same = |one: &DatabaseSpec, other: &DatabaseSpec| is_at(one, &(other.host.clone(), other.port));
-    let sources = spec.source.servers();
     let is_parallel = |other: &JobSpec| {
-        let is_shared = |server: &DatabaseSpec| sources.iter().any(|source| is_same(server, source));
-        is_reversible(other)
-            && !other.has_loop_guard()
-            && is_same(other.database(Task::Sink), spec.database(Task::Sink))
-            && other.source.servers().iter().any(is_shared)
+        let is_shared = |task| have_common_server(&spec.servers(task), &other.servers(task));
+        is_reversible(other) && !other.has_loop_guard() && is_shared(Task::Sink) && is_shared(Task::Source)
     };
     let others = other_jobs(peer, &spec.name).into_iter();
     let parallel = others.filter(|other| !other.is_stopped && is_parallel(&other.spec));
     parallel.map(|other| other.name).collect()
 }
 
-pub(super) fn is_at(database: &DatabaseSpec, (host, port): &(String, u16)) -> bool {
-    database.host.eq_ignore_ascii_case(host) && database.port == *port
+/// Whether a job names this server for a task.
+pub(super) fn uses(spec: &JobSpec, task: Task, (host, port): &(String, u16)) -> bool {
+    let is_at = |server: &DatabaseSpec| server.host.eq_ignore_ascii_case(host) && server.port == *port;
+    spec.servers(task).iter().any(is_at)
 }

@@ -26,7 +26,11 @@ impl<'a> ServerPair<'a> {
     pub(super) fn new(peer: &'a PeerHandle, spec: &'a JobSpec, cutover: &Cutover) -> Self {
         Self {
             source: RemoteServer::new(peer, spec, Task::Source).at(&cutover.source),
-            target: RemoteServer::new(peer, spec, Task::Sink).at(&cutover.target),
+            // After the decision, the switch must open whichever server of `hosts` is the primary by then.
+            target: match spec.sink.servers().len() {
+                1 => RemoteServer::new(peer, spec, Task::Sink).at(&cutover.target),
+                _ => RemoteServer::new(peer, spec, Task::Sink),
+            },
             spec,
             schemas: cutover.schemas.clone(),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use peer_cluster::cutover::{Cutover, CutoverOptions, TargetSetting, switch_refused};
 use peer_replication::check::overlap::JobTableInfo;
-use peer_replication::cutover::failback::{failback, failback_name, is_reversible};
+use peer_replication::cutover::failback::{failback, is_reversible};
 use peer_replication::cutover::restoration::RestorationReport;
 use peer_replication::cutover::{ServerCommand, ServerReply, ServerSurvey};
 use peer_replication::diagnostic::{Action, Diagnostics, ErrorCode, Severity, Side};
@@ -22,7 +22,7 @@ use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 
-use crate::actors::cutover::other_jobs::{AffectedJob, is_at, other_jobs};
+use crate::actors::cutover::other_jobs::{AffectedJob, other_jobs, uses};
 use crate::actors::cutover::preparation::{ServerPair, require_verified};
 use crate::actors::cutover::restoration::require_restorable;
 use crate::actors::handle::PeerHandle;
@@ -102,12 +102,6 @@ pub(crate) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) 
     let mut back = failback(spec, start);
     let Some(sink) = back.sink.as_mysql_mut() else { return back };
     sink.drop_triggers = cutover.options.objects;
-    if !spec.source.standbys.is_empty() {
-        sink.endpoint = sink.endpoint.at(&cutover.source);
-    }
-    if let [first, standbys @ ..] = &cutover.target_hosts[..] {
-        (back.source.endpoint, back.source.standbys) = (back.source.endpoint.at(first), standbys.to_vec());
-    }
     back
 }
 
@@ -257,7 +251,6 @@ impl Readiness<'_> {
                 self.check_objects(&source.survey, &target.survey, &tables);
                 self.check_tables(&source.survey, &target.survey, &tables);
                 self.check_fences(&source, &target);
-                self.recover_failback_hosts(&source, &target);
                 if self.cutover.options.objects && source.survey.sees_all && target.survey.sees_all {
                     self.check_migration(&source.survey, &target.survey).await;
                 }
@@ -306,12 +299,14 @@ impl Readiness<'_> {
     fn check_writers(&mut self, source: &ServerReply, target: &ServerReply) {
         if source.survey.is_replica {
             self.refuse(
-                "the source is a running replica, and read_only does not stop replicated writes",
+                "the source is a replica or a secondary, and read_only does not stop replicated writes",
                 "the primary",
-                format!(
-                    "stop writes on the primary, then run STOP REPLICA on {}",
-                    self.cutover.source_address()
-                ),
+                if source.survey.is_group_member {
+                    Action::edit_job("list all members of the group in `hosts`")
+                } else {
+                    let source = self.cutover.source_address();
+                    format!("stop writes on the primary, then run STOP REPLICA and RESET REPLICA ALL on {source}").into()
+                },
             );
         }
         let table = self.peer.jobs().view();
@@ -359,14 +354,12 @@ impl Readiness<'_> {
         if target.is_writable {
             self.require_read_only(target);
         }
-        if source.survey.is_group_member || source.survey.ignores_persisted {
-            let cause = if source.survey.is_group_member {
-                "a Group Replication election"
-            } else {
-                "a restart with persisted_globals_load = OFF"
-            };
+        if source.survey.is_group_member {
+            let note = "Note: an election in the source's group makes its new primary writable again, which raises an alert.";
+            self.cutover.steps.push(note.to_owned());
+        } else if source.survey.ignores_persisted {
             self.refuse(
-                &format!("{cause} would make the source writable again"),
+                "a restart with persisted_globals_load = OFF would make the source writable again",
                 "a source that stays read-only",
                 Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"])),
             );
@@ -459,9 +452,10 @@ impl Readiness<'_> {
     /// Returns the other jobs that use the target for one of these tasks, with an account that is subject to `read_only` and `offline_mode`.
     fn restricted_jobs(&self, target: &ServerReply, tasks: &[Task]) -> Vec<String> {
         let is_restricted = |other: &JobSpec| {
-            let mut databases = tasks.iter().map(|task| other.database(*task));
-            databases
-                .any(|database| is_at(database, &target.address) && !target.survey.unrestricted_users.contains(&database.user))
+            let is_exempt = |task| target.survey.unrestricted_users.contains(&other.database(task).user);
+            tasks
+                .iter()
+                .any(|task| uses(other, *task, &target.address) && !is_exempt(*task))
         };
         let others = other_jobs(self.peer, &self.spec.name).into_iter();
         let restricted = others.filter(|other| target.survey.sees_all && is_restricted(&other.spec));
@@ -533,30 +527,6 @@ impl Readiness<'_> {
         }
     }
 
-    /// When switching back, recovers the `hosts` list (primary and standbys) of the server that is now the target. A job stores
-    /// only one address for its target, so the list comes from the retired job that had this server as its source.
-    fn recover_failback_hosts(&mut self, source: &ServerReply, target: &ServerReply) {
-        let earlier = self
-            .peer
-            .record(&failback_name(&self.spec.name))
-            .and_then(|record| record.job_spec());
-        let hosts: Vec<_> = earlier
-            .iter()
-            .flat_map(|job| job.source.servers())
-            .map(|server| (server.host, server.port))
-            .collect();
-        if hosts.len() > 1 && hosts.contains(&target.address) {
-            self.cutover.target_hosts = hosts;
-        }
-        if !self.spec.source.standbys.is_empty() && !self.cutover.options.no_failback {
-            let (host, port) = &source.address;
-            self.cutover.steps.push(format!(
-                "Note: the failback job writes only to {host}:{port}. Switching back restores `hosts`, unless \
-                 you purge this job first."
-            ));
-        }
-    }
-
     /// Finds everything that would keep an object from being created or verified.
     async fn check_migration(&mut self, source: &ServerSurvey, target: &ServerSurvey) {
         // Triggers and events are moved after the decision, when a missing privilege would leave both servers closed to writes.
@@ -611,8 +581,8 @@ impl Readiness<'_> {
                 is_switching,
                 ..
             } = job;
-            let reads_source = other.source.servers().iter().any(|server| is_at(server, &source.address));
-            let writes = |server: &ServerReply| is_at(other.database(Task::Sink), &server.address);
+            let reads_source = uses(&other, Task::Source, &source.address);
+            let writes = |server: &ServerReply| uses(&other, Task::Sink, &server.address);
             if !(reads_source || writes(source)) {
                 continue;
             }

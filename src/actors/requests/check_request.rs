@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use peer_cluster::placement::reach::ServerLogin;
 use peer_flow::login::credentials::undefined_secrets;
-use peer_mysql::connector::{Connector, Database};
+use peer_mysql::connector::Connector;
 use peer_mysql::{credentials, login, preflight};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
 use peer_replication::diagnostic::ErrorCode;
@@ -61,7 +59,7 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
         CheckPart::Browse(Task::Sink) => {
             match credentials::permit_use(&connector.database(spec.sink.endpoint()), SecretUse::Write) {
                 Ok(_) => Ok(CheckReport {
-                    target_lost: targets::try_login(connector, ServerLogin::from_sink(&spec.sink)).await,
+                    target_lost: targets::try_target(connector, &spec.sink).await,
                     ..CheckReport::default()
                 }),
                 Err(error) => Err(error),
@@ -90,15 +88,9 @@ pub(crate) async fn handle_check(me: &PeerContext, question: CheckRequest) -> Ch
 }
 
 async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckReport {
-    let sources: Vec<Database> = spec
-        .source
-        .servers()
-        .iter()
-        .map(|server| connector.database(server))
-        .collect();
-    let (sources_lost, target_lost) = tokio::join!(
-        join_all(sources.iter().map(preflight::probe)),
-        targets::try_login(connector, ServerLogin::from_sink(&spec.sink))
+    let (source_lost, target_lost) = tokio::join!(
+        targets::try_logins(connector, spec.source.servers()),
+        targets::try_target(connector, &spec.sink)
     );
     let forbidden = |task| {
         credentials::permit(connector, spec, task).err().map(|error| ConnectFailure {
@@ -107,12 +99,7 @@ async fn check_reachability(connector: &Connector, spec: &JobSpec) -> CheckRepor
         })
     };
     CheckReport {
-        // The source counts as reachable if at least one server in `hosts` is reachable.
-        source_lost: sources_lost
-            .into_iter()
-            .reduce(|first, next| next.and(first))
-            .flatten()
-            .or_else(|| forbidden(Task::Source)),
+        source_lost: source_lost.or_else(|| forbidden(Task::Source)),
         target_lost: match (target_lost, forbidden(Task::Sink)) {
             // Unlike the login, the permission check knows that the missing secret must allow writing.
             (Some(lost), Some(ConnectFailure { fault, .. })) if fault.code == ErrorCode::SecretMissing => {

@@ -9,8 +9,8 @@ use peer_cluster::cutover::Cutover;
 use peer_cluster::membership::member::name_of;
 use peer_cluster::placement::{Candidates, database_peers};
 use peer_mysql::cutover::takeover::ServerAccess;
-use peer_mysql::source::ReplicaSet;
 use peer_mysql::statement_echo::StatementEcho;
+use peer_mysql::topology::ServerSet;
 use peer_mysql::{credentials, cutover};
 use peer_replication::cutover::{ServerCommand, ServerReply};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -99,7 +99,7 @@ impl<'a> RemoteServer<'a> {
         }
         let telling = faults.into_iter().min_by_key(|fault| {
             (
-                is_transient(fault),
+                is_transient(fault) && fault.code != ErrorCode::NoPrimary,
                 fault.code.is_secret_error(),
                 fault.code == ErrorCode::NoPeerForDatabase,
             )
@@ -186,9 +186,9 @@ impl ServerAccess for RemoteServer<'_> {
     }
 }
 
-/// Returns whether a fault is a connectivity problem, so that the request is worth retrying.
+/// Returns whether a fault is a connectivity problem or a failover in progress, so that the request is worth retrying.
 pub(crate) fn is_transient(fault: &Diagnostic) -> bool {
-    fault.code == ErrorCode::NoPeerForDatabase || fault.code.is_connection_failure()
+    matches!(fault.code, ErrorCode::NoPeerForDatabase | ErrorCode::NoPrimary) || fault.code.is_connection_failure()
 }
 
 /// Executes a request on a job's source or target, if this machine's secret permits it.
@@ -207,11 +207,6 @@ pub(crate) async fn answer(
         Some(spec) => *spec,
         None => privileged::known_job(peer, job).await?.1,
     };
-    let servers = match (server, task) {
-        (Some(address), _) => vec![spec.database(task).at(address)],
-        (None, Task::Source) => spec.source.servers(),
-        (None, Task::Sink) => vec![spec.database(task).clone()],
-    };
     let mut connector = peer.me().connector().clone();
     if !order.is_part_of_a_job(&spec, task) {
         connector = connector.with_echo(StatementEcho::new(spec.sink.meta_schema(), |sql| info!("running {sql}")));
@@ -226,8 +221,11 @@ pub(crate) async fn answer(
         if matches!(order, ServerCommand::ReadObjects { .. }) {
             credentials::permit_objects(connector, &spec)?;
         }
-        let server = ReplicaSet::new(connector, &servers).choose().await?;
-        cutover::run_command(&server, &spec, order, may_switch).await
+        let server = match server {
+            Some(address) => connector.database(&spec.database(task).at(address)),
+            None => ServerSet::of_task(connector, &spec, task).choose().await?,
+        };
+        cutover::run_command(&server, &spec, task, order, may_switch).await
     };
     // The statements contain stored programs, so they stay in this machine's log: `peer logs` takes the events of a span with `job`.
     let span = info_span!(parent: None, "switch", of = %spec.name, server = task.as_str());

@@ -16,6 +16,8 @@ use peer_replication::ids::{Epoch, Seq, SourceEpoch};
 use peer_replication::job::backlog::RepeatedDamage;
 use peer_replication::ownership::{LostFence, delay_after};
 use peer_replication::scope::RestartPermission;
+use peer_replication::stream::TransactionSet;
+use peer_replication::topology::lost_commits;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -129,6 +131,11 @@ async fn run_as_owner<S: Sink>(
         if let Err(error) = check_replay(&sink, last_commit.as_ref().filter(|_| !restarts)) {
             drop(sink.release().await);
             return Err(error);
+        }
+        let known_position = meter.committed_position().or_else(|| args.committed_before.clone());
+        if let Some(warning) = left_on_former_primary(&sink, last_commit.as_ref(), &known_position.unwrap_or_default()) {
+            warn!(job = %args.request.job, warning = %warning.one_line(), "the target has failed over to a server that is behind");
+            meter.set_lost_commits(warning);
         }
         idle = if last.is_some_and(|(_, before)| before == seq) {
             idle + 1
@@ -244,6 +251,14 @@ fn check_replay<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>) -> Resul
         Action::from(Remedy::Resync).note("First make sure that this is the intended server."),
     );
     Err(fault.into())
+}
+
+/// Reports the commits that the job has made on another server, and that the target lacks. `applied` is the job's position there.
+fn left_on_former_primary<S: Sink>(sink: &S, last_commit: Option<&(String, Seq)>, applied: &str) -> Option<Diagnostic> {
+    let (server, seq) = last_commit.filter(|(server, _)| server != sink.server_id())?;
+    let applied = TransactionSet::parse(applied).unwrap_or_default();
+    let progress = sink.progress();
+    lost_commits(server, (*seq, &applied), (progress.seq, progress.executed.gtids()))
 }
 
 /// Backs off before starting, because the job appears to have crashed its previous owners. A restart by an operator ends the

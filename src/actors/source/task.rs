@@ -170,6 +170,7 @@ async fn publish(
             server: watches.server.borrow().clone(),
             statement_read_us: watches.statement_read_us.load(Ordering::Relaxed),
             skipped_tables: watches.skipped_tables.borrow().clone(),
+            warning: watches.warning.borrow().clone(),
         });
     }
 }

@@ -75,7 +75,7 @@ async fn compare_definitions(
         .map_err(|fault| fault.to_string())?;
     let (sender, report) = watch::channel(report);
     let args = streaming_args(peer, job, spec, &target, tables, copy, sender);
-    target.compare(args).await.map_err(|error| error.message())?;
+    target.compare(job, args).await.map_err(|error| error.message())?;
     let report = report.borrow().clone();
     if let Some(table) = report.tables.iter().find(|table| !table.is_complete()) {
         return Err(table.failure.clone().unwrap_or_else(|| "another resync has begun".into()));

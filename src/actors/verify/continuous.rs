@@ -346,7 +346,11 @@ impl ContinuousVerifier {
     async fn compare_once(&self, state: &mut ContinuousState) -> Result<(), Redactable> {
         let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.message())?;
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
-        let estimate = self.target.estimated_rows(&names).await.map_err(|error| error.message())?;
+        let estimate = self
+            .target
+            .estimated_rows(&self.job.name, &names)
+            .await
+            .map_err(|error| error.message())?;
         let seconds = (self.limits.full_pass_ms / 1000).max(1);
         // Read 20% faster than needed to finish within the configured period, because the row estimate may be too low.
         let rate = (estimate * 6 / 5 / seconds).clamp(RATE_MIN, self.limits.rows_per_s);

@@ -48,7 +48,7 @@ pub(super) async fn run(peer: &PeerHandle, job: &JobId, target: &ComparedTarget,
         ..first.clone()
     });
     let second = args.report.subscribe();
-    target.compare(args).await?;
+    target.compare(job, args).await?;
     report.send_modify(|report| {
         report.resync_version = resync_version;
         for (at, after) in wrong.into_iter().zip(second.borrow().tables.iter().cloned()) {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::actors::requests::remote_server::RemoteServer;
 use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
@@ -21,6 +22,7 @@ use peer_mysql::preflight::add_omitted_tables;
 use peer_mysql::sink::refresh_contracts;
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
+use peer_mysql::topology;
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::verify::export;
 use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
@@ -29,6 +31,7 @@ use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::job::{JobSpec, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
+use peer_replication::topology::Purpose;
 use peer_replication::verify::{
     ExtraRows, NAMED, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, Verdict, VerifyReport, VerifyRequest,
     query_timeout,
@@ -172,6 +175,7 @@ async fn read_source(
         return digesters.answer(&server, table, rows).await;
     }
     let mut session = session::connect(&server).await?;
+    topology::require(&mut session, &Purpose::Read).await?;
     let mut answer = RowsResponse::default();
     if *rows == RowsRequest::Definitions {
         answer.definitions = tables::resolved(&mut session, spec).await?;
@@ -457,7 +461,7 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: 
         let now = query_source(Arc::clone(first), RowsRequest::TableNames).await?;
         comparison::await_applied(&applied, &now.executed).await?;
     }
-    target.compare(args).await?;
+    target.compare(job, args).await?;
     let Some(first) = compared.first().cloned().filter(|_| report.borrow().order.tables.is_empty()) else {
         return Ok(());
     };
@@ -499,8 +503,12 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: 
 /// Returns the server in `hosts` that the job currently streams from, or `None` if there is none. The comparison must read from
 /// that server, because the others may be further behind than the target.
 async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSpec> {
-    if spec.source.standbys.is_empty() || peer.record(&spec.name).is_some_and(|record| !record.holds.is_empty()) {
+    if spec.source.standbys.is_empty() {
         return Some(spec.source.endpoint.clone());
+    }
+    if peer.record(&spec.name).is_some_and(|record| !record.holds.is_empty()) {
+        let chosen = RemoteServer::new(peer, spec, Task::Source).inspect().await.ok()?;
+        return Some(spec.source.endpoint.at(&chosen.address));
     }
     let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
     let read = peer.reports().ask(&spec.name, &sink.source?).await?.source?.server?;

@@ -52,10 +52,13 @@ impl ComparedTarget {
         }
     }
 
-    /// Compares the tables of `args`, and records the results in its report.
-    pub(super) async fn compare(&self, args: VerifyArgs) -> Result<(), FlowError> {
+    /// Compares the tables of `args` on the target's current primary, and records the results in its report.
+    pub(super) async fn compare(&self, job: &JobId, args: VerifyArgs) -> Result<(), FlowError> {
         match self {
-            Self::Mysql(_) => comparison::run(args).await,
+            Self::Mysql(ownership) => {
+                let target = ownership.primary(&job.name).confirm().await?;
+                comparison::run(VerifyArgs { target, ..args }).await
+            }
             Self::Kafka(topics) => Box::pin(topics.run(&args)).await,
         }
     }

@@ -94,6 +94,13 @@ impl CopyCommand {
     /// Returns the exit code.
     pub(super) fn run(&self, is_json: bool) -> Result<u8, CommandError> {
         let (source, target) = DatabaseUrl::pair(&self.source, &self.target)?;
+        if [&source, &target]
+            .iter()
+            .any(|url| url.kind == UrlKind::Mysql && !url.others.is_empty())
+        {
+            let fix = "name the primary or a proxy, or write a job with `peer init`";
+            return Err(CommandError::usage("URL", "several hosts", "one server for a copy", fix));
+        }
         self.check_flags(&source, &target)?;
         if self.print_job {
             let mut job = self.job(&source, &target);

@@ -86,7 +86,7 @@ async fn servers(peer: &PeerHandle) -> Vec<ServerView> {
             let (kind, databases, node) = match (task, &spec.sink.kind) {
                 (Task::Source, _) => ("mysql", spec.source.servers(), claim.and_then(|claim| claim.source.as_ref())),
                 (Task::Sink, SinkSpec::Kafka(sink)) => ("kafka", sink.brokers(), claim.map(|claim| &claim.owner)),
-                (Task::Sink, sink) => ("mysql", vec![sink.endpoint().clone()], claim.map(|claim| &claim.owner)),
+                (Task::Sink, sink) => ("mysql", sink.servers(), claim.map(|claim| &claim.owner)),
             };
             let usage = ServerUse {
                 job: spec.name.0.clone(),

@@ -52,6 +52,10 @@ pub struct PrintGrants {
     #[arg(long, requires = "apply")]
     #[serde(skip)]
     pub objects: bool,
+    /// If the source is a replica: its primary, on which the account is created instead
+    #[arg(long, requires = "apply", value_name = "HOST:PORT")]
+    #[serde(skip)]
+    pub primary: Option<String>,
     #[command(flatten)]
     #[serde(skip)]
     pub admin: AdminLogin,

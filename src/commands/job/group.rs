@@ -12,12 +12,14 @@ use futures_util::future::join_all;
 use peer_cluster::access::Role;
 use peer_cluster::job_table::{DatabaseGroup, Register, unknown_group};
 use peer_flow::login::secrets;
+use peer_replication::cutover::ServerCommand;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::Incarnation;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
 use peer_replication::stream::TransactionSet;
+use peer_replication::topology::{Purpose, ServerProbe, choose};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
@@ -270,7 +272,7 @@ async fn check_new_primary(
         ));
     };
     let refuse = |found: Redactable, fix: Action| {
-        let expected = "a new primary that is the only writable server and has all of the old primary's transactions";
+        let expected = "a server that is now the primary, and has all of the old primary's transactions";
         Diagnostic::new(
             ErrorCode::UnfitPrimary,
             &object,
@@ -299,13 +301,23 @@ async fn check_new_primary(
         .inspect()
         .await
         .map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), fault.fix))?;
+    let purpose = match task {
+        Task::Source => Purpose::Read,
+        Task::Sink => Purpose::write(job, spec.sink.meta_schema()),
+    };
     let mut needed = applied.filter(|_| task == Task::Source).unwrap_or_default();
-    if let Some(before) = before.filter(|before| before.server_uuid != after.server_uuid) {
-        if before.is_writable {
-            return Err(refuse(
-                format!("{from} still accepts writes").into(),
-                "run SET GLOBAL super_read_only = ON on that server".into(),
-            ));
+    let before = before.filter(|before| before.server_uuid != after.server_uuid);
+    let [old_probe, new_probe] = [before.as_ref(), Some(&after)].map(|reply| reply?.probe.as_ref());
+    // The nodes of a Galera cluster all accept writes, and have the same transactions under different GTIDs.
+    let is_galera = old_probe.zip(new_probe).is_some_and(|(old, new)| old.is_galera_peer_of(new));
+    if let Some(before) = before.as_ref().filter(|_| !is_galera) {
+        if before.is_writable && old_probe.is_none_or(|old| choose(&old.clone().into(), &purpose).is_ok()) {
+            let fix = if old_probe.is_some_and(ServerProbe::is_in_group) {
+                format!("make {to} the primary with group_replication_set_as_primary")
+            } else {
+                "run SET GLOBAL read_only = ON on that server".to_owned()
+            };
+            return Err(refuse(format!("{from} still accepts writes").into(), fix.into()));
         }
         needed.union(&before.executed);
     }
@@ -314,32 +326,32 @@ async fn check_new_primary(
         .record(job)
         .and_then(|record| Some(record.claim.as_ref()?.target_uuid.clone()))
         .unwrap_or_default();
-    let is_related = after
-        .executed
-        .sources()
-        .any(|(server, _)| server.to_string().starts_with(&written_to));
     if !missing.is_empty() {
-        Err(refuse(
-            format!("{to} lacks {} transactions: {missing}", missing.count()).into(),
-            "wait for the new primary to catch up".into(),
-        ))
-    } else if task == Task::Source && after.server_uuid == written_to {
-        Err(refuse(
-            format!("{to} is the target of job {job}").into(),
-            "correct its address".into(),
-        ))
-    } else if task == Task::Sink && !written_to.is_empty() && !is_related {
-        Err(refuse(
-            format!("{to} is not a replica of server {written_to}, to which job {job} has written").into(),
-            "correct its address".into(),
-        ))
-    } else if task == Task::Sink && !after.is_writable {
-        Err(refuse(
-            format!("{to} is read-only, and job {job} writes to it").into(),
-            "promote it first".into(),
-        ))
-    } else {
-        Ok(())
+        let found = format!("{to} lacks {} transactions: {missing}", missing.count());
+        return Err(refuse(found.into(), "wait for the new primary to catch up".into()));
+    }
+    if let Some(Err(fault)) = new_probe.map(|new| choose(&new.clone().into(), &purpose).map(drop)) {
+        return Err(refuse(redactable!("job {job} cannot use {to}: {}", fault.found), fault.fix));
+    }
+    let wrong_address = |found: String| Err(refuse(found.into(), "correct its address".into()));
+    match (
+        task,
+        peer.record(job)
+            .filter(|record| record.claim.as_ref().is_some_and(|claim| claim.began.is_some())),
+    ) {
+        (Task::Source, _) if after.server_uuid == written_to => wrong_address(format!("{to} is the target of job {job}")),
+        (Task::Sink, Some(record)) => {
+            let progress = server(new_address).ask(&ServerCommand::ReadProgress(record.job_id())).await;
+            let progress =
+                progress.map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), fault.fix))?;
+            if progress.standby.is_some_and(|state| state.instance == *record.instance()) {
+                return Ok(());
+            }
+            wrong_address(format!(
+                "{to} is not a replica of server {written_to}, to which job {job} has written"
+            ))
+        }
+        _ => Ok(()),
     }
 }
 

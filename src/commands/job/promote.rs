@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use itertools::Itertools;
 use peer_cluster::access::Role;
 use peer_cluster::cutover::promotion::{object_notes, omissions, require_applied_rules};
 use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused, switch_refused};
 use peer_cluster::job_table::JobRecord;
+use peer_replication::cutover::ServerReply;
 use peer_replication::cutover::failback::is_reversible;
 use peer_replication::cutover::{ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics};
@@ -154,6 +156,15 @@ impl PeerCommand for Promote {
         require_standby(&spec, &record).map_err(CommandError::invalid)?;
         let begun = Cutover::promotion(&record);
         let mut promotion = begun.clone().unwrap_or_else(|| new_promotion(peer, &record, &spec));
+        if self.step.is_some() && promotion.phase != CutoverPhase::Done && spec.sink.servers().len() > 1 {
+            let primary = RemoteServer::new(peer, &spec, Task::Sink).inspect().await;
+            match primary {
+                Ok(primary) => promotion.target = primary.address,
+                // The target is open, and that must be recorded.
+                Err(_) if matches!(self.step, Some(PromotionStep::Finish(_))) => {}
+                Err(fault) => return Err(CommandError::failed(fault)),
+            }
+        }
         let mut warning = String::new();
         match (&self.step, &begun) {
             (None, _) if !self.check => return Err(needs_login()),
@@ -275,10 +286,13 @@ async fn publish(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> Re
 /// Returns what an operator must know about the source.
 ///
 /// # Errors
-/// The source accepts writes.
+/// The source, or the primary from which it replicates, may accept writes.
 async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> Result<String, CommandError> {
-    let source = spec.database(Task::Source);
-    let source = format_address(&source.host, source.port);
+    let servers = spec.source.servers();
+    let source = servers
+        .iter()
+        .map(|server| format_address(&server.host, server.port))
+        .join(" or ");
     let probed = timeout(PROBE_TIMEOUT, RemoteServer::new(peer, spec, Task::Source).inspect()).await;
     let reason = match probed {
         Ok(Ok(reply)) if reply.is_writable => {
@@ -287,6 +301,18 @@ async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> 
                 address(&reply.address)
             ));
             let found = format!("the source {} is reachable and accepts writes", address(&reply.address));
+            return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
+        }
+        Ok(Ok(ServerReply {
+            probe: Some(ref probe), ..
+        })) if let Some(primary) = probe.live_upstream() => {
+            let found = format!(
+                "the source {} is {}, and its primary {primary} is running and may accept writes",
+                probe.address,
+                probe.role()
+            );
+            let fix = Action::manual(format!("shut {primary} down"))
+                .note("Or list it in `hosts`, and run `peer switch`, which loses no write.");
             return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
         }
         Ok(Ok(_)) => {
@@ -356,8 +382,9 @@ async fn check(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec, promotion:
     let job = record.job_id();
     let mut target = RemoteServer::new(peer, spec, Task::Sink);
     let checked = async {
-        let state = target.ask(&ServerCommand::ReadProgress(job.clone())).await?.standby;
-        let state = require_progress(state, &job.name, record.instance())?;
+        let reply = target.ask(&ServerCommand::ReadProgress(job.clone())).await?;
+        view.target = address(&reply.address);
+        let state = require_progress(reply.standby, &job.name, record.instance())?;
         require_applied_rules(&state, spec)?;
         if let Some((table, reason)) = state.obstacles().first() {
             return Err(promotion_refused(

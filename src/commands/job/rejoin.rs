@@ -190,7 +190,10 @@ async fn require_both_sites(peer: &PeerHandle, record: &JobRecord, promotion: &C
             .note("Wait until it says that the old source is back. The job's secret must be valid for each of its servers.");
         return refuse("no peer has found the primary of the old site yet", fix);
     }
-    let mut primary = RemoteServer::new(peer, &spec, Task::Sink).at(&promotion.target);
+    let mut primary = RemoteServer::new(peer, &spec, Task::Sink);
+    if spec.sink.servers().len() == 1 {
+        primary = primary.at(&promotion.target);
+    }
     let reply = primary.ask(&ServerCommand::ReadProgress(record.job_id())).await;
     if reply
         .map_err(CommandError::failed)?

@@ -8,16 +8,7 @@ use crate::config::job::entry::Entry;
 use crate::config::job::formats::CA_FIX;
 
 pub(super) fn check_source(source: &Entry, faults: &mut FaultList) {
-    match source.get("hosts") {
-        Some(hosts) if source.has("host") || source.has("port") => faults.value(
-            &hosts.place(),
-            "`hosts` together with `host` or `port`",
-            "either `hosts`, or `host` and `port`",
-            "hosts = [\"db1:3306\", \"db2:3306\"]",
-        ),
-        None if !source.has("host") => faults.missing("source.host", source.at(), "a string", "host = \"db1.example\""),
-        _ => {}
-    }
+    check_address(source, "source.host", faults);
     let needs_binlog = !source.is("start", "snapshot-only") || source.has("relay") || source.items("hosts").len() > 1;
     if let Some(binlog) = source.get("binlog")
         && source.is("binlog", false)
@@ -30,12 +21,26 @@ pub(super) fn check_source(source: &Entry, faults: &mut FaultList) {
 }
 
 pub(super) fn check_target(sink: &Entry, faults: &mut FaultList) {
+    check_address(sink, "sink.host", faults);
     if let Some(schema) = sink.text("meta_schema")
         && SYSTEM_SCHEMAS.contains(&schema.value.to_ascii_lowercase().as_str())
     {
         faults.invalid_text(&schema, "a dedicated schema", "meta_schema = \"peer_meta\"");
     }
     check_server(sink, faults);
+}
+
+fn check_address(server: &Entry, host_key: &str, faults: &mut FaultList) {
+    match server.get("hosts") {
+        Some(hosts) if server.has("host") || server.has("port") => faults.value(
+            &hosts.place(),
+            "`hosts` together with `host` or `port`",
+            "either `hosts`, or `host` and `port`",
+            "hosts = [\"db1:3306\", \"db2:3306\"]",
+        ),
+        None if !server.has("host") => faults.missing(host_key, server.at(), "a string", "host = \"db1.example\""),
+        _ => {}
+    }
 }
 
 fn check_server(server: &Entry, faults: &mut FaultList) {

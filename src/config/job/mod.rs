@@ -26,6 +26,7 @@ use peer_replication::cutover::failback::can_keep_objects;
 use peer_replication::ddl::{DdlAction, DdlPolicy};
 use peer_replication::diagnostic::Diagnostics;
 use peer_replication::job::SinkSpec;
+use peer_replication::job::database::DatabaseSpec;
 use peer_replication::job::database::address;
 use peer_replication::job::document::add_implied_values;
 use peer_replication::job::{JobSpec, Task, pair};
@@ -141,8 +142,13 @@ fn check_job(file: &Entry, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultLi
 /// reappear in the binlog that it reads.
 fn check_distinct_servers(file: &Entry, spec: &JobSpec, faults: &mut FaultList) {
     let Some(sink) = spec.sink.as_mysql() else { return };
-    let target = &sink.endpoint;
-    if (spec.source.servers().iter()).any(|server| server.host == target.host && server.port == target.port) {
+    let sources = spec.source.servers();
+    let is_source = |target: &DatabaseSpec| {
+        sources
+            .iter()
+            .any(|server| server.host == target.host && server.port == target.port)
+    };
+    if let Some(target) = sink.servers().into_iter().find(is_source) {
         let found = format!("`{}:{}`, which is the source", target.host, target.port);
         let expected = "a server other than the source";
         faults.value_at("sink.host", file.key_at("sink"), &found, expected, "host = \"10.0.0.9\"");

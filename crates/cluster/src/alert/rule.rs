@@ -41,11 +41,13 @@ pub enum AlertRule {
     OldSource,
     /// The target of a job with `objects = true` could not take over.
     Standby,
+    /// A failover has made a standby writable, or has left a former primary with transactions of its own.
+    TargetFailover,
 }
 
 /// Each rule with its name and default threshold. The thresholds are guesses. They are meant to keep a routine takeover or
 /// restart from raising an alert, and still leave an operator time to act.
-const RULES: [(AlertRule, &str, u64); 15] = [
+const RULES: [(AlertRule, &str, u64); 16] = [
     (AlertRule::Lag, "lag", 5 * MINUTE_MS),
     (AlertRule::Stalled, "stalled", 5 * MINUTE_MS),
     (AlertRule::Failed, "failed", 0),
@@ -61,6 +63,7 @@ const RULES: [(AlertRule, &str, u64); 15] = [
     (AlertRule::Test, "test", 0),
     (AlertRule::OldSource, "old_source", 0),
     (AlertRule::Standby, "standby", 5 * MINUTE_MS),
+    (AlertRule::TargetFailover, "target_failover", 0),
 ];
 
 impl AlertRule {
@@ -88,7 +91,7 @@ impl AlertRule {
         match self {
             Self::Binlog | Self::PeerGone | Self::OldSource => 0,
             Self::Failed | Self::Conflict | Self::Held | Self::Unplaced | Self::Stalled => 1,
-            Self::Verify | Self::Lag | Self::Standby => 2,
+            Self::Verify | Self::Lag | Self::Standby | Self::TargetFailover => 2,
             Self::Paused | Self::Expiry | Self::ClockSkew | Self::Test => 3,
         }
     }
@@ -107,6 +110,8 @@ impl AlertRule {
             Self::Verify => "has rows that differ between source and target, or tables that cannot be compared".to_owned(),
             Self::Binlog => format!("needs binary logs that its source has purged, or may purge within {time}"),
             Self::Standby => format!("has had a target that could not take over for more than {time}"),
+            Self::TargetFailover if code == Some(ErrorCode::StandbyOpened) => "has a standby that has become writable".to_owned(),
+            Self::TargetFailover => "has a former primary in its target's site that is writable or has diverged".to_owned(),
             Self::OldSource if code == Some(ErrorCode::OldSourceReturned) => {
                 "was promoted, and its old source is back but does not follow the new primary".to_owned()
             }

@@ -4,8 +4,9 @@ use peer_replication::check::GuardContext;
 use peer_replication::check::circular::{OtherJob, finding, likely_tables, rings, sources};
 use peer_replication::diagnostic::{Diagnostic, Severity};
 use peer_replication::job::database::DatabaseSpec;
+use peer_replication::job::database::have_common_server;
 use peer_replication::job::document::has_loop_guard;
-use peer_replication::job::{JobSpec, target_endpoint};
+use peer_replication::job::{JobSpec, target_servers};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -38,8 +39,11 @@ impl PrecedingJobs {
             .filter_map(|other| Some(&other.newest_spec()?.1.spec))
             .collect();
         let home = sources(spec);
-        let writes_home =
-            |spec: &&Value| target_endpoint(spec).is_some_and(|target| home.contains(&(target.host.to_lowercase(), target.port)));
+        let writes_home = |spec: &&Value| {
+            target_servers(spec)
+                .iter()
+                .any(|target| home.contains(&(target.host.to_lowercase(), target.port)))
+        };
         let is_alone = !specs.iter().any(writes_home);
         Self {
             specs: if is_alone {
@@ -77,14 +81,13 @@ pub fn other_job(record: &JobRecord) -> Option<OtherJob> {
 /// Whether `other` reads from the target of `own`. If a job uses one address at both ends, such as `localhost`, that address
 /// refers to different servers and does not count as a match.
 fn reads_target_of(other: &JobSpec, own: &JobSpec) -> bool {
-    let target = own.sink.endpoint();
-    let is_target = |server: &DatabaseSpec| server.host.eq_ignore_ascii_case(&target.host) && server.port == target.port;
-    let reads = |job: &JobSpec| job.source.servers().iter().any(is_target);
+    let is_target = |servers: Vec<DatabaseSpec>| have_common_server(&servers, &own.sink.servers());
+    let reads = |job: &JobSpec| is_target(job.source.servers());
     let is_paired = own
         .sink
         .as_mysql()
         .is_some_and(|sink| sink.reverse_job.as_ref() == Some(&other.name));
-    is_paired || reads(other) && !reads(own) && !is_target(other.sink.endpoint())
+    is_paired || reads(other) && !reads(own) && !is_target(other.sink.servers())
 }
 
 /// Builds the context from the job table. `resolve` replaces each database group in a job's spec with that group's primary.

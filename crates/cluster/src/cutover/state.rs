@@ -102,9 +102,6 @@ pub struct Cutover {
     pub instance: JobInstanceId,
     /// The job's spec when the cut-over was checked; `None` once the cut-over has ended.
     pub spec: Option<Box<JobSpec>>,
-    /// For a failback job, the `hosts` of the original job's source, which is now the target. Empty if the original job had a
-    /// single host.
-    pub target_hosts: Vec<(String, u16)>,
     /// The job's schemas on the source.
     pub schemas: Vec<String>,
     /// The source's `gtid_executed` once the cut-over was decided. After a commit, the target must apply all of these

@@ -4,6 +4,7 @@
 //! logic.
 
 use peer_replication::diagnostic::Diagnostic;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, Incarnation};
 use peer_replication::job::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
@@ -105,6 +106,9 @@ pub struct TaskBrief {
     /// See [`SinkStatus::stale`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stale: bool,
+    /// The most urgent of `SinkStatus::warnings` that needs an operator now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_warning: Option<ErrorCode>,
     /// Rows per second, as a whole number.
     pub rows_per_s: u64,
     /// Why the sink is blocked, or its latest error while it is starting. Truncated.
@@ -143,6 +147,7 @@ impl TaskBrief {
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
             is_stale: status.stale.is_some(),
+            site_warning: (status.warnings.iter().map(|warning| warning.code)).find(|code| *code != ErrorCode::RoleUnknown),
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status
                 .reason

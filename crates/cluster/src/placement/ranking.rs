@@ -262,10 +262,9 @@ impl RequiredSecret {
     }
 
     fn new(name: &str, spec: &JobSpec, task: Task, roster: &[Member]) -> Self {
-        let database = spec.database(task);
-        let mut addresses: Vec<String> = match task {
-            Task::Source => spec.source.servers().iter().map(address).collect(),
-            Task::Sink => vec![address(database)],
+        let mut addresses: Vec<String> = match (task, spec.sink.as_mysql()) {
+            (Task::Sink, None) => vec![address(spec.database(task))],
+            _ => spec.servers(task).iter().map(address).collect(),
         };
         let inventories = roster.iter().filter_map(|member| member.secrets.as_ref());
         addresses.retain(|address| inventories.clone().any(|held| held.is_bound(name, address)));

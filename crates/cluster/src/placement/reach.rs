@@ -92,11 +92,16 @@ pub fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
         .collect()
 }
 
-/// Returns the addresses that a job's placement rules may refer to. A source with standbys is excluded, because the job must
+/// Returns the addresses that a job's placement rules may refer to. A side with `hosts` is excluded, because the job must
 /// survive the loss of any one server.
 pub fn job_addresses(spec: &JobSpec) -> Vec<String> {
     let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
-    source.into_iter().chain([spec.sink.endpoint()]).map(address).collect()
+    let has_one_target = spec.sink.as_mysql().is_none_or(|sink| sink.standbys.is_empty());
+    source
+        .into_iter()
+        .chain(has_one_target.then(|| spec.sink.endpoint()))
+        .map(address)
+        .collect()
 }
 
 /// Returns an address that appears in a job's placement rules but is not one of the job's databases. No peer would ever probe

@@ -1,5 +1,5 @@
 //! The relay logs in `data_dir/relay`. Each job with `relay` has one, which stores the part of the source's binlog that the
-//! target may still need (docs/guides/source-failover.md#relay).
+//! target may still need (docs/operations/binary-logs.md#relay).
 //!
 //! A segment consists of a file of frames and an index that records how much of the file is complete. Each frame is encrypted
 //! with ChaCha20-Poly1305, and its offset is authenticated so that frames cannot be reordered. The key is in `peer.redb`. Every

@@ -410,6 +410,14 @@ impl SecretStore {
         self.save(name, &secret)
     }
 
+    /// Lets a secret be sent to more endpoints, and to servers with more certificates.
+    pub fn extend(&self, name: &str, endpoints: &[String], certificates: &[String]) -> Result<PathBuf, SecretError> {
+        let mut secret = self.read(&self.file_of(name)?)?;
+        secret.endpoints = secret.endpoints.iter().chain(endpoints).unique().cloned().collect();
+        secret.certificates = secret.certificates.iter().chain(certificates).unique().cloned().collect();
+        self.save(name, &secret)
+    }
+
     /// Adds uses and schemas to a secret, and returns its new policy.
     /// A secret that is not limited to certain schemas stays unlimited.
     pub fn allow(&self, name: &str, uses: &[SecretUse], schemas: &[String]) -> Result<SecretPolicy, SecretError> {

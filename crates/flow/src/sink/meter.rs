@@ -82,6 +82,7 @@ struct State {
     /// Time of the last progress: a commit, or an applied part of a large transaction.
     moved_at: Duration,
     causes: BTreeMap<StallSource, Diagnostic>,
+    lost_commits: Option<Diagnostic>,
     is_resync_pending: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
@@ -174,6 +175,21 @@ impl SinkMeter {
             Some(cause) => causes.insert(source, cause),
             None => causes.remove(&source),
         };
+    }
+
+    /// Records the server that the sink has chosen from `hosts`.
+    pub fn set_server(&self, server: Option<String>) {
+        self.state.lock().status.server = server;
+    }
+
+    /// Replaces the warnings that the probes of the target give.
+    pub fn set_site_warnings(&self, warnings: Vec<Diagnostic>) {
+        self.state.lock().status.warnings = warnings;
+    }
+
+    /// Records commits that reached only a former primary. The warning lasts until the task ends.
+    pub fn set_lost_commits(&self, warning: Diagnostic) {
+        self.state.lock().lost_commits = Some(warning);
     }
 
     /// Records a received batch, with its compressed and uncompressed sizes.
@@ -451,6 +467,8 @@ impl SinkMeter {
             && status.stale.is_none()
             && state.causes.is_empty()
             && state.lag.is_caught_up(now);
+        status.warnings.extend(state.lost_commits.clone());
+        status.warnings.sort_by_key(|warning| warning.code.number());
         self.feed.set_caught_up(status.caught_up);
         status
     }

@@ -94,4 +94,6 @@ pub struct SourceWatches {
     /// See `SourceStatus::statement_read_us`.
     pub statement_read_us: Arc<AtomicU64>,
     pub skipped_tables: watch::Sender<Vec<String>>,
+    /// See `SourceStatus::warning`.
+    pub warning: watch::Sender<Option<Diagnostic>>,
 }

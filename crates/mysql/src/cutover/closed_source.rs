@@ -20,8 +20,8 @@ use crate::source::binlog::event::{Query, Verb, kind};
 use crate::source::binlog::marks::{Mark, TransactionHead};
 use crate::source::binlog::positions;
 use crate::source::binlog::table_map::table_of;
-use crate::source::replica_set::ReplicaSet;
 use crate::source::session;
+use crate::topology::ServerSet;
 use crate::{credentials, meta_schema};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub async fn reopened(connector: &Connector, spec: &JobSpec, uses_offline_mode: 
 
 async fn writable_server(connector: &Connector, spec: &JobSpec, uses_offline_mode: bool) -> Result<Option<String>, Error> {
     credentials::permit(connector, spec, Task::Source)?;
-    let server = ReplicaSet::of(connector, &spec.source).choose().await?;
+    let server = ServerSet::source(connector, &spec.source).choose().await?;
     let mut session = session::connect(&server).await?;
     let [offline, super_read_only] = ["offline_mode", "super_read_only"].map(|name| session.flavor().global_or_off(name));
     let sql = format!("SELECT @@GLOBAL.read_only, {offline} OR {super_read_only}");

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
 use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_replication::topology::ServerProbe;
 use peer_schema::quote;
 
 use crate::activity::{self, Process};
@@ -30,21 +31,41 @@ pub(super) struct LockedDecision<'a> {
     terms: &'a CutoverParams,
     table: String,
     server: CutoverServer,
+    /// The group decides at every start and election whether a member is writable, so nothing is persisted there. A persisted
+    /// `super_read_only = OFF` would unlock a member that starts outside its group.
+    is_in_group: bool,
 }
 
 /// Converts server variables to a `WriteAccess`. `sum` is `read_only + super_read_only`.
 fn access_of(sum: u8, is_offline: bool) -> WriteAccess {
-    let mode = match sum {
-        0 => WriteMode::Open,
-        1 => WriteMode::ReadOnly,
-        _ => WriteMode::SuperReadOnly,
-    };
-    WriteAccess { mode, is_offline }
+    WriteAccess {
+        mode: WriteMode::from_sum(sum),
+        is_offline,
+    }
+}
+
+/// Returns the decision on a server that is no longer a primary, without unlocking it. An undecided cut-over cannot commit there, so it
+/// counts as aborted.
+pub(super) async fn was_committed(session: &mut Session, meta: &Meta, terms: &CutoverParams) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE id = {} AND is_committed",
+        meta.table("cutover"),
+        quote::text(&terms.id)
+    );
+    match session.exists(sql).await {
+        Err(error) if NO_SUCH_TABLE.contains(&error.server_code()) => Ok(false),
+        found => found,
+    }
 }
 
 impl<'a> LockedDecision<'a> {
-    /// Takes the lock and reads the row. Creates the table if it is missing.
-    pub(super) async fn lock(session: &'a mut Session, meta: &Meta, terms: &'a CutoverParams) -> Result<Self, Error> {
+    /// Takes the lock and reads the row. Creates the table if it is missing. The server must be a primary.
+    pub(super) async fn lock(
+        session: &'a mut Session,
+        meta: &Meta,
+        terms: &'a CutoverParams,
+        probe: &ServerProbe,
+    ) -> Result<Self, Error> {
         if !session.get_lock("peer-cutover", Duration::from_secs(2)).await? {
             return Err(Error::lost(
                 session.address(),
@@ -64,6 +85,7 @@ impl<'a> LockedDecision<'a> {
             terms,
             table,
             server,
+            is_in_group: probe.is_in_group(),
         };
         match locked.read().await {
             Err(error) if NO_SUCH_TABLE.contains(&error.server_code()) => locked.create_table(meta).await?,
@@ -220,7 +242,11 @@ impl<'a> LockedDecision<'a> {
                     let table = &self.table;
                     let id = quote::text(&self.terms.id);
                     let stale = "read_only_before IS NOT NULL AND is_committed IS NOT TRUE";
-                    let sql = format!("UPDATE {table} SET is_committed = 0, is_settled = 1 WHERE id != {id} AND {stale}");
+                    // These rows were written without logging, so a replica would not find them.
+                    let sql = format!(
+                        "SET @peer_logs = @@sql_log_bin, sql_log_bin = 0; \
+                         UPDATE {table} SET is_committed = 0, is_settled = 1 WHERE id != {id} AND {stale}; SET sql_log_bin = @peer_logs"
+                    );
                     self.session.execute(sql).await?;
                 }
                 ServerChange::EnableEvents(enable) => programs::set_events(self.session, &self.terms.events, enable).await?,
@@ -277,7 +303,11 @@ impl<'a> LockedDecision<'a> {
             self.server.access.is_offline
         };
         let offline = assigns_offline.then(|| format!("offline_mode = {}", u8::from(access.is_offline)));
-        let scope = if flavor.can_persist() { scope } else { "GLOBAL" };
+        let scope = if flavor.can_persist() && !self.is_in_group {
+            scope
+        } else {
+            "GLOBAL"
+        };
         let is_known = |assignment: &&str| flavor.has_variable(assignment.split(' ').next().unwrap_or_default());
         for assignment in modes.iter().copied().chain(offline.as_deref()).filter(is_known) {
             self.session.execute(format!("SET {scope} {assignment}")).await?;

@@ -12,10 +12,11 @@ pub mod takeover;
 
 use futures_util::future::BoxFuture;
 use peer_replication::cutover::{ServerCommand, ServerReply};
-use peer_replication::job::JobSpec;
+use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{DefinerLimit, InstallStage, ItemFilter};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::PositionForm;
+use peer_replication::topology::{Purpose, ServerProbe, choose};
 use peer_schema::quote;
 
 use crate::connector::Database;
@@ -29,16 +30,17 @@ use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::store;
 use crate::sink::tables::counters;
 use crate::source::binlog::positions::{self, parse_set};
-use crate::{credentials, object_store};
+use crate::{credentials, object_store, topology};
 
-/// Executes one command for a job on the server `database`, which must not be a database group. `may_switch` is false if the login
-/// may be used only for the commands that are part of a job.
+/// Executes one command on the server `database` of a job's `task`. It must not be a database group. `may_switch` is false if the
+/// login may be used only for the commands that are part of a job.
 ///
 /// # Errors
 /// The server is unreachable or rejects a statement. The command may then be partly executed, and must be repeated.
 pub fn run_command<'a>(
     database: &'a Database,
     spec: &'a JobSpec,
+    task: Task,
     order: &'a ServerCommand,
     may_switch: bool,
 ) -> BoxFuture<'a, Result<ServerReply, Error>> {
@@ -56,12 +58,27 @@ pub fn run_command<'a>(
         }
         let flavor = session.flavor();
         session.configure(SessionPurpose::Cutover).await?;
+        let purpose = Purpose::write(&spec.name, spec.sink.meta_schema());
+        let probe = topology::probe(&mut session, &purpose).await?;
+        let refusal = choose(&probe.clone().into(), &purpose).err();
+        let is_primary = refusal.is_none();
+        if let Some(refusal) = refusal.filter(|_| order.needs_primary(task)) {
+            return Err(topology::refused(refusal));
+        }
         let mut answer = ServerReply {
             server_uuid: session.server_uuid().to_owned(),
             address: (database.host.clone(), database.port),
             ..ServerReply::default()
         };
-        let marked = execute(&mut session, spec, order, may_create, &mut answer).await?;
+        let marked = match order {
+            ServerCommand::Commit(terms, _) | ServerCommand::Abort(terms) if !is_primary => {
+                let meta = Meta::new(spec.sink.meta_schema());
+                answer.is_committed = Some(decision::was_committed(&mut session, &meta, terms).await?);
+                None
+            }
+            _ => execute(&mut session, spec, order, &probe, may_create, &mut answer).await?,
+        };
+        answer.probe = Some(probe);
         let sql = format!("SELECT NOT @@GLOBAL.read_only, {}", flavor.global_or_off("offline_mode"));
         (answer.is_writable, answer.is_offline) = session.first(sql).await?.unwrap_or_default();
         let all = positions::executed_in_every_form(&mut session).await?;
@@ -89,13 +106,14 @@ async fn execute(
     session: &mut Session,
     spec: &JobSpec,
     order: &ServerCommand,
+    probe: &ServerProbe,
     may_create: bool,
     answer: &mut ServerReply,
 ) -> Result<Option<String>, Error> {
     let meta = &Meta::new(spec.sink.meta_schema());
     match order {
         ServerCommand::Inspect => {}
-        ServerCommand::Survey(schemas) => answer.survey = survey::read(session, schemas).await?,
+        ServerCommand::Survey(schemas) => answer.survey = survey::read(session, schemas, probe).await?,
         ServerCommand::ReadCounters(schemas) => answer.counters = listing::counters(session, schemas).await?,
         ServerCommand::FindWriters(schemas) => answer.has_writers = survey::has_writers(session, schemas).await?,
         ServerCommand::RaiseCounters(wanted) => {
@@ -138,18 +156,23 @@ async fn execute(
             let filter = ItemFilter::excluding(exclude);
             answer.programs_digest = programs::digest(listed.iter().filter(|program| filter.selects(&program.item(), None)));
         }
-        ServerCommand::Prepare(terms) => answer.is_committed = LockedDecision::lock(session, meta, terms).await?.decision(),
+        ServerCommand::Prepare(terms) => {
+            answer.is_committed = LockedDecision::lock(session, meta, terms, probe).await?.decision()
+        }
         ServerCommand::Hold(terms) => {
-            answer.is_committed = LockedDecision::lock(session, meta, terms).await?.block_writes().await?
+            answer.is_committed = LockedDecision::lock(session, meta, terms, probe)
+                .await?
+                .block_writes()
+                .await?
         }
         ServerCommand::Commit(terms, drained) => {
-            answer.is_committed = LockedDecision::lock(session, meta, terms)
+            answer.is_committed = LockedDecision::lock(session, meta, terms, probe)
                 .await?
                 .decide(Some(drained))
                 .await?
         }
         ServerCommand::Abort(terms) => {
-            answer.is_committed = LockedDecision::lock(session, meta, terms).await?.decide(None).await?
+            answer.is_committed = LockedDecision::lock(session, meta, terms, probe).await?.decide(None).await?
         }
         ServerCommand::Retire(job, instance) => store::retire(session, meta.schema(), job, instance).await?,
         ServerCommand::ReadProgress(job) => {
@@ -160,10 +183,10 @@ async fn execute(
         ServerCommand::RestoreTables { job, stage, exclude } => {
             answer.restoration = Box::pin(restoration::run(session, spec, job, *stage, exclude)).await?;
         }
-        ServerCommand::MarkStart(terms) => return LockedDecision::lock(session, meta, terms).await?.mark_start().await,
-        ServerCommand::Open(terms) => LockedDecision::lock(session, meta, terms).await?.open().await?,
-        ServerCommand::Demote(terms) => LockedDecision::lock(session, meta, terms).await?.demote().await?,
-        ServerCommand::Rejoin(terms) => LockedDecision::lock(session, meta, terms).await?.rejoin().await?,
+        ServerCommand::MarkStart(terms) => return LockedDecision::lock(session, meta, terms, probe).await?.mark_start().await,
+        ServerCommand::Open(terms) => LockedDecision::lock(session, meta, terms, probe).await?.open().await?,
+        ServerCommand::Demote(terms) => LockedDecision::lock(session, meta, terms, probe).await?.demote().await?,
+        ServerCommand::Rejoin(terms) => LockedDecision::lock(session, meta, terms, probe).await?.rejoin().await?,
     }
     Ok(None)
 }

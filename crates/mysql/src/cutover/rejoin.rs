@@ -27,6 +27,7 @@ use crate::session::Session;
 use crate::sink::conflicts::row_display;
 use crate::source::binlog::{BinlogReader, ReaderOptions, Scope, positions};
 use crate::source::{session, tables};
+use crate::topology::ServerSet;
 
 /// The reader learns from a heartbeat that it has reached the end of the log.
 const HEARTBEAT: Duration = Duration::from_millis(200);
@@ -288,7 +289,7 @@ fn log_order(position: &BinlogPosition) -> (usize, &str, u64) {
 /// Restricts the failback job's tables to the columns that the old source has, so that its rows can be compared after the new primary
 /// has added one. A table that cannot be restricted stays as it is, and its comparison fails.
 pub async fn omit_new_columns(connector: &Connector, failback: &JobSpec, tables: &mut [TableSchema]) -> Result<(), Error> {
-    let mut session = Session::connect(&connector.database(failback.database(Task::Sink))).await?;
+    let mut session = ServerSet::of_task(connector, failback, Task::Sink).connect().await?;
     let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
     let definitions = inspect::known_definitions(&mut session, &names).await?;
     session.close().await;

@@ -4,6 +4,7 @@
 use peer_replication::cutover::ServerSurvey;
 use peer_replication::cutover::definers::{StoredProgram, unfenced};
 use peer_replication::objects::{AccountName, ItemKind, ObjectKind, ObjectNeed, ServerObject};
+use peer_replication::topology::{ServerProbe, ServerRole};
 use peer_schema::quote::text_list;
 
 use crate::activity::{self, Process};
@@ -15,7 +16,7 @@ use crate::objects::{accounts, listing};
 use crate::session::Session;
 
 /// Surveys a server for the given schemas. Triggers are listed in firing order.
-pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<ServerSurvey, Error> {
+pub(super) async fn read(session: &mut Session, schemas: &[String], probe: &ServerProbe) -> Result<ServerSurvey, Error> {
     let grants = Grants::read(session).await?;
     let is_listed = |schema: &String| listing::unlisted(&grants, schema).is_empty();
     let sees_programs = schemas.iter().all(is_listed)
@@ -31,13 +32,15 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
         forgets_settings: !flavor.can_persist(),
         has_safe_offline_mode: flavor.has_safe_offline_mode(),
         limited_flavor: (!flavor.has_variable("super_read_only")).then(|| flavor.to_string()),
-        sees_all: sees_programs && sees_server,
+        sees_all: sees_programs && sees_server && probe.missing_grant.is_none(),
         may_hold: (grants.has_or_super("SYSTEM_VARIABLES_ADMIN") || !flavor.has_variable("super_read_only"))
             && grants.has_or_super("CONNECTION_ADMIN"),
         // With a binary log, MariaDB requires SUPER even to drop a trigger.
         may_define: grants.lacking([ObjectNeed::NameDefiners], "").is_none()
             && (!flavor.server().is_mariadb() || grants.has_global("SUPER")),
         account: grants.account().to_owned(),
+        is_replica: !probe.channels.is_empty() || probe.role() == ServerRole::Secondary,
+        is_group_member: probe.is_in_group(),
         ..ServerSurvey::default()
     };
     for schema in schemas {
@@ -54,18 +57,9 @@ pub(super) async fn read(session: &mut Session, schemas: &[String]) -> Result<Se
     }
     if survey.sees_all {
         survey_accounts(session, schemas, &programs, &mut survey).await?;
-        survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
     }
-    if survey.sees_all && survey.limited_flavor.is_none() {
-        let sql = format!(
-            "SELECT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE MEMBER_STATE <> 'OFFLINE'), {}",
-            if flavor.can_persist() {
-                "NOT @@GLOBAL.persisted_globals_load"
-            } else {
-                "FALSE"
-            }
-        );
-        (survey.is_group_member, survey.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
+    if flavor.can_persist() {
+        survey.ignores_persisted = session.first("SELECT NOT @@GLOBAL.persisted_globals_load").await? == Some(true);
     }
     Ok(survey)
 }

@@ -179,13 +179,12 @@ impl Flavor {
         }
     }
 
-    /// Returns the statement that lists replication channels, and the name of the column that shows whether the applier is
-    /// running.
-    pub(crate) fn replica_status(self) -> (&'static str, &'static str) {
+    /// Returns the statement that lists replication channels.
+    pub(crate) fn replica_status(self) -> &'static str {
         match self.server.family {
-            Family::MariaDb => ("SHOW ALL SLAVES STATUS", "Slave_SQL_Running"),
-            Family::MySql if self.server.number < 80_100 => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
-            Family::MySql => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
+            Family::MariaDb => "SHOW ALL SLAVES STATUS",
+            Family::MySql if self.server.number < 80_100 => "SHOW SLAVE STATUS",
+            Family::MySql => "SHOW REPLICA STATUS",
         }
     }
 

@@ -9,7 +9,8 @@ use peer_schema::sql::name::TableName;
 use crate::connector::Connector;
 use crate::credentials;
 use crate::error::Error;
-use crate::source::{ReplicaSet, session, tables};
+use crate::source::{session, tables};
+use crate::topology::ServerSet;
 
 /// Returns the tables that the job's account can see and that its secret allows, without those of online schema change tools.
 ///
@@ -18,7 +19,7 @@ use crate::source::{ReplicaSet, session, tables};
 pub async fn source_catalog(connector: &Connector, spec: &JobSpec) -> Result<SourceCatalog, Error> {
     let policy = credentials::permit_use(&connector.database(&spec.source.endpoint), SecretUse::Read)?;
     let limits = policy.as_ref().and_then(SecretPolicy::limits);
-    let server = ReplicaSet::new(connector, &spec.source.servers()).choose().await?;
+    let server = ServerSet::source(connector, &spec.source).choose().await?;
     let mut session = session::connect(&server).await?;
     let sql = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, COALESCE(TABLE_ROWS, 0), COALESCE(DATA_LENGTH, 0) + COALESCE(INDEX_LENGTH, 0) {}",

@@ -7,6 +7,7 @@ use peer_replication::job::JobSpec;
 
 use crate::error::Error;
 use crate::session::{Session, text_of};
+use crate::topology;
 
 /// A server's log settings, which any number of jobs can be checked against.
 #[derive(Clone, Debug)]
@@ -76,24 +77,26 @@ async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings
     let (ignores_case, logs_updates, is_read_only) = session.first::<(bool, bool, bool)>(sql).await?.unwrap_or_default();
     // The replication channels matter in two cases: the server does not log replicated changes, or it is a replica whose channel
     // filters could drop the loop guard's marks. On a primary, the marks are written locally.
-    let channels = if logs_updates && !(has_loop_guard && is_read_only) {
+    let mut channels = if logs_updates && !(has_loop_guard && is_read_only) {
         Vec::new()
     } else {
-        session.running_replica_channels().await?
+        topology::channel_rows(session).await?
     };
+    channels.retain(|channel| channel.get("Replica_SQL_Running").is_some_and(|state| state == "Yes"));
     // A node of a Galera cluster applies the other nodes' writes without a channel.
     let is_galera = !logs_updates && session.globals(&["wsrep_on"]).await?.values().any(|value| value == "ON");
+    let of_status = |column| schemas(text_of(&status, column), column);
     let of_channels = |columns: [&str; 3]| {
         channels
             .iter()
-            .flat_map(|row| columns.map(|name| schemas(row, name)))
+            .flat_map(|row| columns.map(|name| schemas(row.get(name).cloned(), name)))
             .flatten()
             .collect::<Vec<_>>()
     };
     Ok(LogSettings {
         binlog_filter: SchemaFilter {
-            included: schemas(&status, "Binlog_Do_DB"),
-            ignored: schemas(&status, "Binlog_Ignore_DB"),
+            included: of_status("Binlog_Do_DB"),
+            ignored: of_status("Binlog_Ignore_DB"),
             has_wildcards: false,
             ignores_case,
         },
@@ -108,8 +111,8 @@ async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings
 }
 
 /// Returns the schemas in a comma-separated list of schemas, tables or table patterns.
-fn schemas(row: &Row, column: &str) -> Vec<String> {
-    let list = text_of(row, column).unwrap_or_default();
+fn schemas(list: Option<String>, column: &str) -> Vec<String> {
+    let list = list.unwrap_or_default();
     let schema = |rule: &str| match rule.split_once('.').filter(|_| column.ends_with("_Table")) {
         Some((schema, _)) => schema.replace('\\', ""),
         None => rule.to_owned(),

@@ -12,6 +12,7 @@ pub(super) mod log_coverage;
 pub(crate) mod omitted_tables;
 pub(super) mod other_jobs;
 pub(super) mod pair;
+pub(crate) mod role;
 mod scan_time;
 mod selection;
 pub(super) mod settings;
@@ -21,14 +22,15 @@ mod source_server;
 mod source_sizes;
 pub(super) mod source_tables;
 pub(crate) mod source_values;
-mod standbys;
+pub(crate) mod standbys;
 mod two_way;
 
 use futures_util::future::BoxFuture;
 use peer_flow::login::checks::check_secret;
 use peer_replication::check::{CheckReport, CheckRequest, ClockReading, OnMissingTables, SourceFacts, TableFacts};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Severity};
-use peer_replication::job::{JobSpec, StartPoint};
+use peer_replication::job::{JobSpec, StartPoint, Task};
+use peer_replication::topology::Purpose;
 use peer_schema::definition::{DataType, TableDefinition};
 use peer_schema::sql::name::TableName;
 
@@ -38,8 +40,8 @@ use crate::grants::Grants;
 use crate::preflight::log_coverage::LogCoverage;
 use crate::session::Session;
 use crate::source::binlog::prepared_search::is_xa_used;
-use crate::source::replica_set::ReplicaSet;
 use crate::source::session;
+use crate::topology::ServerSet;
 use source_tables::ReadableTables;
 
 pub use access::{connect_failure, probe};
@@ -72,7 +74,7 @@ pub fn check_source<'a>(
         let spec = &question.spec;
         let mut report = CheckReport::default();
         let findings = &mut report.findings;
-        let endpoint = &match ReplicaSet::of(connector, &spec.source).choose().await {
+        let endpoint = &match ServerSet::source(connector, &spec.source).choose().await {
             Ok(endpoint) => endpoint,
             Err(error) => {
                 findings.push(error.diagnostic());
@@ -84,6 +86,9 @@ pub fn check_source<'a>(
             return Ok(report);
         };
         session::prepare(&mut session).await?;
+        if role::check(&mut session, &Purpose::Read, "source", findings).await?.is_none() {
+            return Ok(report);
+        }
         report.clock = Some(read_clock(&mut session, now_us).await?);
         let tls = access::check_tls(&mut session, endpoint, "source").await?;
         findings.push(tls);
@@ -112,7 +117,7 @@ pub fn check_source<'a>(
             let replicas = source_replicas::check(&mut session, own, question.is_known).await;
             findings.extend(access::tolerate_denied(source_replicas::REPLICAS, replicas)?);
         }
-        findings.extend(standbys::check(&mut session, spec, endpoint).await);
+        findings.extend(standbys::check(&mut session, spec, Task::Source).await);
         let server = pair::facts(&mut session).await?;
         session.close().await;
         report.source = Some(bounded(SourceFacts {

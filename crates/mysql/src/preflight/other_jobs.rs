@@ -21,6 +21,8 @@ use crate::connector::Connector;
 use crate::error::Error;
 use crate::meta_schema::{TARGET_NAME, is_missing_object, read_older_job};
 use crate::session::Session;
+use crate::topology::ServerSet;
+use peer_replication::job::Task;
 
 /// An owner that has no session and has been silent for this long is not running.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -35,7 +37,7 @@ pub fn writers<'a>(
     own: &'a [JobTableInfo],
 ) -> BoxFuture<'a, Result<Vec<OverlappingTable>, Error>> {
     Box::pin(async move {
-        let mut session = Session::connect(&connector.database(spec.sink.endpoint())).await?;
+        let mut session = ServerSet::of_task(connector, spec, Task::Sink).connect().await?;
         let found = on_target(&mut session, spec, own).await;
         session.close().await;
         found

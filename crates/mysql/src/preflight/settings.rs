@@ -141,10 +141,13 @@ pub(crate) fn enable_gtids(flavor: Flavor) -> Action {
         )
 }
 
-/// Fails if the job uses a feature that requires MySQL GTIDs, but the job's position is not a MySQL GTID set.
+/// Fails if the job uses a feature that its form of position does not support. Only a failover also works with MariaDB's GTIDs.
 pub(crate) fn check_gtid_features(spec: &JobSpec, flavor: Flavor, form: PositionForm) -> Diagnostic {
     let features = [
-        ("failover (`hosts`, or a group)", spec.source.may_fail_over()),
+        (
+            "failover (`hosts`, or a group)",
+            spec.source.may_fail_over() && form == PositionForm::File,
+        ),
         ("two-way replication (`loop`)", spec.has_loop_guard()),
         ("a relay log (`relay`)", spec.source.relay_bytes.is_some()),
     ];

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
-use peer_replication::job::JobSpec;
 use peer_replication::job::database::address;
-use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_replication::job::{JobSpec, Task};
+use peer_replication::topology::{Membership, Purpose, ServerProbe, choose};
 use tokio::time::timeout;
 
 use crate::connector::Database;
@@ -18,6 +18,7 @@ use crate::preflight::settings;
 use crate::session::Session;
 use crate::source::binlog::positions;
 use crate::source::session;
+use crate::topology::{self, ProbeDepth};
 
 /// Timeout for inspecting one standby. It is a small fraction of the timeout for the whole check.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,16 +26,22 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// What is wrong with a standby, and its fix.
 type StandbyProblem = (Redactable, Action);
 
-/// Returns a finding for each of the job's servers except `chosen`, which is the server that `primary` is connected to.
-pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Database) -> Vec<Diagnostic> {
-    let mut others = spec.source.servers();
+/// Returns a finding for each of a task's servers except the one that `primary` is connected to.
+pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> Vec<Diagnostic> {
+    let chosen = primary.database().clone();
+    let mut others = spec.servers(task);
     others.retain(|server| server != chosen.spec() && server.group().is_none());
     let others: Vec<Database> = others.iter().map(|server| chosen.connector().database(server)).collect();
-    let answers = join_all(others.iter().map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec)))).await;
+    let answers = join_all(
+        others
+            .iter()
+            .map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec, task))),
+    )
+    .await;
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
-            Ok(Ok(executed)) => compare(primary, &executed).await,
+            Ok(Ok(standby)) => compare(primary, &standby).await,
             Ok(Err(obstacle)) => Err(obstacle),
             Err(_) => Err((
                 "the server does not respond".into(),
@@ -51,11 +58,26 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
     findings
 }
 
-/// Returns a standby's executed GTID set, or an obstacle if a job could not read from that standby.
-async fn inspect(server: &Database, spec: &JobSpec) -> Result<TransactionSet, StandbyProblem> {
+/// Returns a standby's probe, or an obstacle if the task could not use that standby.
+async fn inspect(server: &Database, spec: &JobSpec, task: Task) -> Result<ServerProbe, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
-    let mut findings = settings::check(&mut session, spec).await.map_err(classify_problem)?;
-    let coverage = crate::preflight::LogCoverage::read(&mut session, spec.has_loop_guard()).await;
+    let probe = topology::read(&mut session, &Purpose::Read, ProbeDepth::Comparison).await;
+    let probe = probe.map_err(classify_problem)?;
+    if let Some(grant) = &probe.missing_grant {
+        let fix = Action::sql(grant.clone()).note("Run this on the primary.");
+        return Err(("the account may not ask for the server's role".into(), fix));
+    }
+    choose(&probe.clone().into(), &Purpose::Read).map_err(|refusal| (refusal.found, refusal.fix))?;
+    if task == Task::Source {
+        check_binary_log(&mut session, spec).await?;
+    }
+    session.close().await;
+    Ok(probe)
+}
+
+async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), StandbyProblem> {
+    let mut findings = settings::check(session, spec).await.map_err(classify_problem)?;
+    let coverage = crate::preflight::LogCoverage::read(session, spec.has_loop_guard()).await;
     findings.extend(coverage.map_err(classify_problem)?.findings(spec));
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session
@@ -63,13 +85,9 @@ async fn inspect(server: &Database, spec: &JobSpec) -> Result<TransactionSet, St
         .await
         .map_err(classify_problem)?
         .is_some();
-    let executed = positions::executed(&mut session, PositionForm::Gtids)
-        .await
-        .map_err(classify_problem)?;
-    session.close().await;
     match findings.into_iter().find(|finding| finding.severity == Severity::Fail) {
         Some(failed) => Err((failed.finding(), failed.fix)),
-        None if logs_updates => Ok(executed),
+        None if logs_updates => Ok(()),
         None => Err((
             "the server does not write replicated changes to its binary log".into(),
             "start the server with log_replica_updates = ON".into(),
@@ -79,13 +97,15 @@ async fn inspect(server: &Database, spec: &JobSpec) -> Result<TransactionSet, St
 
 /// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
-async fn compare(primary: &mut Session, standby: &TransactionSet) -> Result<(), StandbyProblem> {
-    let executed = positions::executed(primary, PositionForm::Gtids).await;
-    let errant = standby.subtract(&executed.map_err(classify_problem)?);
-    if errant.is_empty() {
+async fn compare(primary: &mut Session, standby: &ServerProbe) -> Result<(), StandbyProblem> {
+    let form = primary.flavor().gtid_form();
+    let executed = positions::executed(primary, form).await;
+    let errant = standby.executed.subtract(&executed.map_err(classify_problem)?);
+    // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
+    if errant.is_empty() || standby.membership != Membership::None {
         return Ok(());
     }
-    let fix = "inspect these transactions with mysqlbinlog, because the job will also apply them after a failover";
+    let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";
     Err((
         format!("errant transactions, which {} does not have: {errant}", primary.address()).into(),
         fix.into(),

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use peer_flow::error::FlowError;
-use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StallSource, StreamEnd};
+use peer_flow::sink::{ApplyJob, ItemReceiver, Sink, SinkMeter, SinkReporter, StreamEnd};
 use peer_replication::diagnostic::Diagnostic;
 use peer_replication::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use peer_replication::job::JobSpec;
@@ -21,7 +21,7 @@ use crate::sink::ownership::store::Ownership;
 use crate::sink::tables::doubtful_checks;
 use crate::sink::target::Target;
 use crate::sink::target_server::TargetSpec;
-use crate::sink::{lock_waits, preflight};
+use crate::sink::{lock_waits, preflight, primary_watch};
 
 #[async_trait]
 impl Sink for Target {
@@ -40,9 +40,7 @@ impl Sink for Target {
     }
 
     async fn unreachable(spec: &TargetSpec, meter: &SinkMeter) -> FlowError {
-        spec.lost(|doubt| meter.set_cause(StallSource::TargetAddress, doubt))
-            .await
-            .into()
+        primary_watch::lost(spec, meter).await.into()
     }
 
     async fn diagnose(spec: &TargetSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
@@ -88,6 +86,9 @@ impl Sink for Target {
         let ended = Applier::new(self, job, report).run(items, stop).await;
         let error = ended.as_ref().err().and_then(FlowError::database_error);
         self.conflict_state().forget_tables();
+        if error.is_some_and(Error::is_read_only) {
+            self.committer().owner().require_primary().await?;
+        }
         if let Some(Error::UniqueKeysBlock { table, keys }) = error {
             self.large().abort().await?;
             report.meter().set_large_transaction(None);
@@ -121,7 +122,11 @@ impl Sink for Target {
         if let Some(row) = self.build_pending_indexes().await? {
             meter.copied(&row);
         }
-        Ok(self.maintain(true).await?)
+        let maintained = self.maintain(true).await;
+        if maintained.as_ref().is_err_and(Error::is_read_only) {
+            self.committer().owner().require_primary().await?;
+        }
+        Ok(maintained?)
     }
 
     async fn release(self) -> Result<(), FlowError> {

@@ -11,6 +11,7 @@ use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use peer_replication::job::database::address;
 use peer_replication::ownership::{AcquireRequest, FenceRow};
 use peer_replication::stream::Origin;
+use peer_replication::topology::ServerRole;
 use peer_schema::quote;
 use peer_schema::table::TargetRole;
 
@@ -28,6 +29,7 @@ use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::session_pool::PooledSession;
 use crate::sink::tables::ddl_session;
 use crate::sink::target_server::TargetSpec;
+use crate::topology::{self, fence_server};
 
 /// The current owner of a job, until another owner takes the fence.
 #[derive(Debug)]
@@ -36,6 +38,7 @@ pub struct Owner {
     tenure: Arc<Tenure>,
     server_uuid: String,
     flavor: Flavor,
+    is_on_galera: bool,
     meta: Meta,
     job: JobId,
     epoch: Epoch,
@@ -49,8 +52,10 @@ impl Owner {
     pub(crate) async fn acquire(target: &TargetSpec, request: &AcquireRequest) -> Result<Self, Error> {
         let meta = Meta::new(&target.sink().meta_schema);
         let mut control = target.pool().borrow().await?;
+        let server = topology::require(&mut control, target.purpose()).await?;
         upgrade::ensure(&mut control, &meta).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
+        fence_server::record(&mut control, &meta, &request.job, epoch, &server).await?;
         upgrade::settle_contracts(&mut control, &meta, (&request.job, epoch), target.sink()).await?;
         let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
         let server_uuid = control.server_uuid().to_owned();
@@ -59,6 +64,7 @@ impl Owner {
             tenure: (target.heartbeats()).register(request.job.clone(), epoch, server_uuid.clone()),
             server_uuid,
             flavor: control.flavor(),
+            is_on_galera: server.role() == ServerRole::GaleraNode,
             meta,
             job: request.job.clone(),
             epoch,
@@ -94,7 +100,7 @@ impl Owner {
 
     /// Returns `host:port`, for errors.
     pub(crate) fn address(&self) -> String {
-        address(&self.target.sink().endpoint)
+        address(self.target.database())
     }
 
     /// Returns an `Error::Unexpected` about the target.
@@ -139,12 +145,19 @@ impl Owner {
         Ok(control)
     }
 
+    /// Fails if the server was demoted. Call it before passing on an error whose fix would make the server writable.
+    pub(crate) async fn require_primary(&self) -> Result<(), Error> {
+        topology::require(&mut *self.control().await?, self.target.purpose())
+            .await
+            .map(drop)
+    }
+
     /// Two connections to the same address may reach different servers.
     fn require_same_server(&self, session: &Session) -> Result<(), Error> {
         if session.server_uuid() == self.server_uuid {
             return Ok(());
         }
-        let reason = "two connections reached different servers, so a switchover is in progress";
+        let reason = "two connections reached different servers: a switchover is in progress, or a proxy spreads its connections";
         Err(Error::lost(session.address(), reason))
     }
 
@@ -160,6 +173,16 @@ impl Owner {
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
         ddl_session::prepare(&mut session).await?;
+        if self.is_on_galera {
+            // An owner on another node cannot kill this session, and DDL does not update the progress row. The check first waits until
+            // this node has applied everything that the cluster has committed.
+            session.guard_definitions(&format!(
+                "SET SESSION wsrep_sync_wait = 15; SET @peer_fence = IF(EXISTS (SELECT 1 FROM {} AND epoch = {}), 0, {})",
+                self.meta.job_rows("fence", &self.job),
+                self.epoch,
+                self.flavor.failing_expression()
+            ));
+        }
         Ok(session)
     }
 

@@ -1,20 +1,24 @@
-//! Detects that this peer can no longer reach the target, even while the sink is blocked on a long operation.
+//! Detects that this peer can no longer reach the target, or that the target was demoted, even while the sink is blocked on a long operation.
 //!
 //! `target_server` runs this once for all jobs of a server. A commit, a schema change or a lock wait may take minutes, so silence
 //! on their connections does not prove a dead link. An unanswered ping on a separate connection does prove it, because the server
 //! answers pings without locks or disk I/O. A server that refuses the connection has answered, and counts as reached.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use peer_replication::diagnostic::Diagnostic;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
+use peer_replication::topology::{Purpose, ServerProbe, choose};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use crate::address_check::AddressCheck;
 use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
+use crate::topology::{self, ProbeDepth};
 
 /// Delay between a reply and the next ping, and between reconnection attempts. It is a third of the heartbeat timeout after which
 /// other peers look for a new owner.
@@ -27,24 +31,27 @@ const PING_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) struct Reachability {
     /// Why the address might lead to a different server.
     pub doubt: Option<Diagnostic>,
-    /// Set when this peer cannot reach the target, or when the target's address leads to a different server.
+    /// The server's last answer.
+    pub probe: Option<Arc<ServerProbe>>,
+    /// Set when this peer cannot reach the target, when the target was demoted, or when its address leads to a different server.
     pub lost: Option<Error>,
 }
 
 /// Reports until the target is lost.
-pub(super) async fn monitor(target: &Database, report: &watch::Sender<Reachability>) {
-    let error = lost(target, report).await;
+pub(super) async fn monitor(target: &Database, purpose: &Purpose, report: &watch::Sender<Reachability>) {
+    let error = lost(target, purpose, report).await;
     report.send_modify(|state| state.lost = Some(error));
 }
 
-async fn lost(target: &Database, report: &watch::Sender<Reachability>) -> Error {
+async fn lost(target: &Database, purpose: &Purpose, report: &watch::Sender<Reachability>) -> Error {
     loop {
         let error = match Session::connect(target).await {
-            Ok(session) => watch_session(session, target, report).await,
+            Ok(session) => watch_session(session, target, purpose, report).await,
             Err(error) => error,
         };
         match error {
             Error::Unreachable { .. } | Error::Failover(_) => return error,
+            error if error.code() == ErrorCode::MultiPrimaryGroup => return error,
             Error::TimedOut { address, limit, .. } => {
                 let reason = format!("no answer to a ping within {limit:?}");
                 return Error::Unreachable { address, reason };
@@ -55,7 +62,12 @@ async fn lost(target: &Database, report: &watch::Sender<Reachability>) -> Error 
     }
 }
 
-async fn watch_session(mut session: Session, target: &Database, report: &watch::Sender<Reachability>) -> Error {
+async fn watch_session(
+    mut session: Session,
+    target: &Database,
+    purpose: &Purpose,
+    report: &watch::Sender<Reachability>,
+) -> Error {
     let address = match AddressCheck::begin(&mut session, target).await {
         Ok(address) => address,
         Err(error) => return error,
@@ -65,16 +77,31 @@ async fn watch_session(mut session: Session, target: &Database, report: &watch::
     };
     set_doubt(None);
     tokio::select! {
-        error = ping_until_error(session) => error,
+        error = poll_until_error(session, purpose, report) => error,
         error = address.await_server_change(set_doubt) => error,
     }
 }
 
-async fn ping_until_error(mut session: Session) -> Error {
+async fn poll_until_error(mut session: Session, purpose: &Purpose, report: &watch::Sender<Reachability>) -> Error {
     loop {
         sleep(PING_INTERVAL).await;
-        if let Err(error) = session.ping_within(PING_TIMEOUT).await {
+        if let Err(error) = poll(&mut session, purpose, report).await {
             return error;
         }
     }
+}
+
+async fn poll(session: &mut Session, purpose: &Purpose, report: &watch::Sender<Reachability>) -> Result<(), Error> {
+    session.ping_within(PING_TIMEOUT).await?;
+    // Unlike a ping, the probe can wait for a lock, so its silence is no reason to give up the server.
+    let probe = timeout(PING_TIMEOUT, topology::read(session, purpose, ProbeDepth::Poll)).await;
+    let probe = probe.map_err(|_| Error::lost(session.address(), "no answer to the probe of its role"))??;
+    // This monitor serves many jobs, so it judges only the role.
+    let role = ServerProbe {
+        fences: BTreeMap::new(),
+        ..probe.clone()
+    };
+    choose(&role.into(), purpose).map_err(topology::refused)?;
+    report.send_modify(|state| state.probe = Some(Arc::new(probe)));
+    Ok(())
 }

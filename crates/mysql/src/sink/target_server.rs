@@ -1,12 +1,13 @@
 //! What the jobs of a peer share when they write to the same server with the same login and meta schema: a pool of
-//! control sessions, their heartbeats, and the check that the server can be reached.
+//! control sessions, their heartbeats, and the checks that the server can be reached and is still the primary.
 //! A job has connections of its own only while it writes.
 
 use std::sync::Arc;
 
-use peer_replication::diagnostic::Diagnostic;
+use peer_replication::ids::JobId;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
+use peer_replication::topology::{LastFence, Purpose, choose};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -17,7 +18,9 @@ use crate::sink::ownership::heartbeats::Heartbeats;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::store::Ownership;
 use crate::sink::session_pool::SessionPool;
+use crate::sink::site_watch::SiteWatch;
 use crate::sink::target_reachability::{self, Reachability};
+use crate::topology::{ServerSet, refused};
 
 /// The servers that the jobs of one peer write to.
 #[derive(Clone)]
@@ -25,6 +28,7 @@ pub struct TargetServers {
     connector: Connector,
     /// The key is the login and the meta schema.
     servers: Registry<(DatabaseSpec, String), TargetServer>,
+    sites: Registry<(Vec<DatabaseSpec>, String), SiteWatch>,
 }
 
 impl TargetServers {
@@ -32,6 +36,7 @@ impl TargetServers {
         Self {
             connector,
             servers: Registry::default(),
+            sites: Registry::default(),
         }
     }
 
@@ -39,22 +44,48 @@ impl TargetServers {
         &self.connector
     }
 
-    /// Returns a job's target. Jobs share only if their connection settings are identical, including the name of the secret.
-    pub fn target(&self, sink: &MysqlSink) -> TargetSpec {
-        // A database group that has another primary is another server.
-        let server = self
-            .connector
-            .primaries()
-            .resolve(&sink.endpoint)
-            .unwrap_or_else(|_| sink.endpoint.clone());
-        let key = (server, sink.meta_schema.clone());
-        let database = self.connector.database(&sink.endpoint);
-        let create = || TargetServer::start(database.clone(), Meta::new(&sink.meta_schema));
-        TargetSpec {
-            sink: sink.clone(),
-            server: self.servers.get_or_create(key, TargetServer::is_reachable, create),
-            database,
+    /// Returns the server that a job writes to until [`Sink::unreachable`](peer_flow::sink::Sink::unreachable) ends it. Jobs share only
+    /// if their connection settings are identical, including the name of the secret.
+    ///
+    /// # Errors
+    /// The job has `hosts`, and none of them can be chosen.
+    pub async fn target(&self, sink: &MysqlSink, job: &JobId, last: Option<LastFence>) -> Result<TargetSpec, Error> {
+        let purpose = Purpose::Write {
+            job: job.name.clone(),
+            meta_schema: sink.meta_schema.clone(),
+            last,
+        };
+        let servers = sink.servers();
+        let mut chosen = &sink.endpoint;
+        let mut site = None;
+        if servers.len() > 1 {
+            let start = || SiteWatch::start(ServerSet::new(&self.connector, &servers, purpose.clone()));
+            let watch = self
+                .sites
+                .get_or_create((servers.clone(), sink.meta_schema.clone()), |_| true, start);
+            let probes = watch.latest().await;
+            // If none answers, connecting to the first reports the reason.
+            if !probes.answered.is_empty() || probes.refusal.is_some() {
+                let primary = choose(&probes, &purpose).map_err(refused)?;
+                chosen =
+                    (servers.iter().find(|server| address(server) == primary.address)).expect("the probe came from this list");
+            }
+            site = Some(watch);
         }
+        let database = self.connector.database(chosen);
+        // A database group that has another primary is another server.
+        let login = self.connector.primaries().resolve(chosen).unwrap_or_else(|_| chosen.clone());
+        let create = || TargetServer::start(database.clone(), Meta::new(&sink.meta_schema), purpose.clone());
+        Ok(TargetSpec {
+            sink: sink.clone(),
+            job: job.clone(),
+            server: self
+                .servers
+                .get_or_create((login, sink.meta_schema.clone()), TargetServer::is_reachable, create),
+            database,
+            purpose,
+            site,
+        })
     }
 }
 
@@ -62,8 +93,12 @@ impl TargetServers {
 #[derive(Clone, Debug)]
 pub struct TargetSpec {
     sink: MysqlSink,
+    job: JobId,
+    purpose: Purpose,
     database: Database,
     server: Arc<TargetServer>,
+    /// `None` if the job names one server.
+    site: Option<Arc<SiteWatch>>,
 }
 
 #[derive(Debug)]
@@ -75,7 +110,7 @@ struct TargetServer {
 }
 
 impl TargetServer {
-    fn start(endpoint: Database, meta: Meta) -> Self {
+    fn start(endpoint: Database, meta: Meta, purpose: Purpose) -> Self {
         let pool = SessionPool::new(endpoint.clone());
         let heartbeats = Arc::new(Heartbeats::default());
         let (report, reachability) = watch::channel(Reachability::default());
@@ -86,7 +121,7 @@ impl TargetServer {
             _monitoring: AbortOnDropHandle::new(tokio::spawn(async move {
                 tokio::select! {
                     never = heartbeats.run(&pool, &meta) => match never {},
-                    () = target_reachability::monitor(&endpoint, &report) => {}
+                    () = target_reachability::monitor(&endpoint, &purpose, &report) => {}
                 }
             })),
         }
@@ -114,23 +149,23 @@ impl TargetSpec {
         &self.server.heartbeats
     }
 
-    pub fn ownership(&self) -> Ownership {
-        Ownership::with_pool(self.database.clone(), &self.sink.meta_schema, Arc::clone(self.pool()))
+    pub(super) fn job(&self) -> &JobId {
+        &self.job
     }
 
-    /// Waits until this peer cannot reach the server, or until the server's address leads to a different one. Meanwhile,
-    /// `report_doubt` receives the reason why the address cannot be checked.
-    pub(super) async fn lost(&self, report_doubt: impl Fn(Option<Diagnostic>)) -> Error {
-        let mut reachability = self.server.reachability.clone();
-        loop {
-            let Reachability { doubt, lost } = reachability.borrow_and_update().clone();
-            if let Some(error) = lost {
-                return error;
-            }
-            report_doubt(doubt);
-            if reachability.changed().await.is_err() {
-                return Error::lost(address(&self.sink.endpoint), "the server is no longer monitored");
-            }
-        }
+    pub(super) fn purpose(&self) -> &Purpose {
+        &self.purpose
+    }
+
+    pub(super) fn reachability(&self) -> watch::Receiver<Reachability> {
+        self.server.reachability.clone()
+    }
+
+    pub(super) fn site(&self) -> Option<&SiteWatch> {
+        self.site.as_deref()
+    }
+
+    pub fn ownership(&self) -> Ownership {
+        Ownership::with_pool(&self.database, &self.sink.meta_schema, Arc::clone(self.pool()))
     }
 }

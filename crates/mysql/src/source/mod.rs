@@ -4,9 +4,6 @@ pub mod binlog;
 pub mod chunks;
 pub(crate) mod clearance;
 pub mod definitions;
-pub(crate) mod replica_set;
 pub mod session;
 pub mod tables;
 pub(crate) mod working_tables;
-
-pub use replica_set::ReplicaSet;

@@ -15,8 +15,8 @@ use crate::connector::Connector;
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::session::Session;
-use crate::source::replica_set::ReplicaSet;
 use crate::source::{session, tables};
+use crate::topology::ServerSet;
 use crate::{credentials, preflight};
 
 /// Connects to the source of a job that has no progress yet, and checks it. Runs on a peer that may run the source task.
@@ -26,7 +26,7 @@ use crate::{credentials, preflight};
 pub fn precheck_source<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture<'a, Result<(), FlowError>> {
     Box::pin(async move {
         credentials::permit(connector, spec, Task::Source)?;
-        let mut session = session::connect(&ReplicaSet::of(connector, &spec.source).choose().await?).await?;
+        let mut session = session::connect(&ServerSet::source(connector, &spec.source).choose().await?).await?;
         let examined = require_source(&mut session, spec).await;
         session.close().await;
         examined
@@ -38,7 +38,7 @@ pub fn plan_tables<'a>(connector: &'a Connector, spec: &'a JobSpec) -> BoxFuture
     Box::pin(async move {
         let inspection = async {
             credentials::permit(connector, spec, Task::Source)?;
-            let mut session = session::connect(&ReplicaSet::of(connector, &spec.source).choose().await?).await?;
+            let mut session = session::connect(&ServerSet::source(connector, &spec.source).choose().await?).await?;
             let found = match tables::mapped(&mut session, spec).await? {
                 Ok(tables) => {
                     let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();

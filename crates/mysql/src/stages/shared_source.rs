@@ -18,6 +18,7 @@ use peer_replication::ids::{ClusterId, Incarnation, JobId, JobName};
 use peer_replication::job::SourceSpec;
 use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_replication::topology::{Purpose, choose, source_warning};
 use peer_schema::sql::name::TableName;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep};
@@ -34,9 +35,9 @@ use crate::source::binlog::dump_connection::ReaderOptions;
 use crate::source::binlog::dumps::{DumpIdentities, Dumps};
 use crate::source::binlog::heartbeat;
 use crate::source::binlog::prepared_search::PreparedSearch;
-use crate::source::replica_set::ReplicaSet;
 use crate::source::session::{self, check_server};
 use crate::source::working_tables;
+use crate::topology::{self, ProbeDepth, ServerSet};
 
 /// How often an idle server reports the end of its binlog. A copy waits for these reports (docs/algorithms/copy.md), two dumps of
 /// an idle server merge on them, and the server notices a closed dump when it sends one.
@@ -114,13 +115,13 @@ impl SharedSources {
         })
     }
 
-    /// Like `ReplicaSet::superseded`, with one set of sessions for all jobs that wait for the same.
+    /// Like `ServerSet::superseded`, with one set of sessions for all jobs that wait for the same.
     pub async fn superseded(&self, source: &SourceSpec, current: &DatabaseSpec) -> Error {
         let is_pending = |failover: &Shared<BoxFuture<'static, Error>>| failover.peek().is_none();
         let failover = self
             .failovers
             .get_or_create((source.servers(), current.clone()), is_pending, || {
-                let servers = ReplicaSet::of(&self.connector, source);
+                let servers = ServerSet::source(&self.connector, source);
                 let current = current.clone();
                 async move { servers.superseded(&current).await }.boxed().shared()
             });
@@ -133,6 +134,8 @@ impl SharedSources {
 pub(crate) struct SourcePoll {
     pub began_at: Instant,
     pub heartbeat: SourceHeartbeat,
+    /// See `SourceStatus::warning`.
+    pub warning: Option<Diagnostic>,
     /// Read in every fifth poll.
     pub coverage: Option<LogCoverage>,
     /// When a poll last found that the account has lost `SELECT` on something.
@@ -217,6 +220,13 @@ impl SharedSource {
     }
 }
 
+/// Fails if the server has left its group, because its heartbeats then say nothing about the group's writes. Otherwise returns
+/// `SourceStatus::warning`.
+pub(super) async fn check_role(session: &mut Session) -> Result<Option<Diagnostic>, Error> {
+    let site = topology::read(session, &Purpose::Read, ProbeDepth::Poll).await?.into();
+    choose(&site, &Purpose::Read).map(source_warning).map_err(topology::refused)
+}
+
 struct Poller {
     dumps: Arc<Dumps>,
     form: PositionForm,
@@ -263,6 +273,7 @@ impl Poller {
                 listing = Some(working_tables::list(session, None).await?.into());
             }
             let mut heartbeat = heartbeat::read(session, self.form).await?;
+            let warning = check_role(session).await?;
             heartbeat.doubt.clone_from(&self.doubt.borrow());
             // A job is up to date only if it knows of all transactions in the heartbeat, including those of other jobs.
             sleep(DELIVERY_TIME).await;
@@ -271,6 +282,7 @@ impl Poller {
             self.out.send_replace(Some(Ok(Arc::new(SourcePoll {
                 began_at,
                 heartbeat,
+                warning,
                 coverage,
                 revoked_at,
                 working_names: listing.clone().unwrap_or_default(),

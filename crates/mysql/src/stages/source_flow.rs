@@ -44,7 +44,6 @@ use crate::source::binlog::router::Interest;
 use crate::source::binlog::scope::Scope;
 use crate::source::binlog::subscription::Subscription;
 use crate::source::clearance::Clearance;
-use crate::source::replica_set::ReplicaSet;
 use crate::source::session::{self, check_server};
 use crate::source::tables;
 use crate::stages::change_reader::{ChangeReader, IdleSource};
@@ -57,6 +56,7 @@ use crate::stages::pump::Pump;
 use crate::stages::shared_source::{DUMP_HEARTBEAT, SharedSource, SharedSources};
 use crate::stages::source_start::{self, SourceHistory, Start, schema_id};
 use crate::stages::{prerequisites, relay, skipped_tables, source_watch};
+use crate::topology::ServerSet;
 
 /// Time allowed for sending the events that were read before the reader failed.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,7 +130,7 @@ impl SourceStages<'_> {
         self.permit_tables(&progress.tables, &progress.catalog)?;
         let turn = self.sources.start_turn(&self.spec.source.endpoint).await;
         let configured = self.spec.source.clone();
-        let server = ReplicaSet::of(self.sources.connector(), &configured).choose().await?;
+        let server = ServerSet::source(self.sources.connector(), &configured).choose().await?;
         self.spec.source.endpoint = server.spec().clone();
         self.watches.server.send_replace(Some(address(&server)));
         tokio::select! {
@@ -178,10 +178,19 @@ impl SourceStages<'_> {
         self.watches.tables_read.send_replace(None);
         let form = start.flavor.form_of(start.position.gtids());
         let source = self.sources.join(endpoint, &session, form);
-        let heartbeats = self.watches.heartbeats.clone();
         let mut clock = JoinSet::new();
         let limits = policy.secret().cloned();
-        clock.spawn(source_watch::start(&mut session, Arc::clone(&source), self.spec.clone(), limits, form, heartbeats).await?);
+        clock.spawn(
+            source_watch::start(
+                &mut session,
+                Arc::clone(&source),
+                self.spec.clone(),
+                limits,
+                form,
+                self.watches,
+            )
+            .await?,
+        );
         session.close().await;
         drop(turn);
         for item in std::mem::take(&mut start.items) {

@@ -5,20 +5,19 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use peer_flow::source::SourceHeartbeat;
+use peer_flow::source::SourceWatches;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::SecretLimits;
 use peer_replication::stream::PositionForm;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::credentials;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::heartbeat;
-use crate::stages::shared_source::SharedSource;
+use crate::stages::shared_source::{SharedSource, check_role};
 
 /// Publishes the first heartbeat from `session`. The returned future publishes one for each later poll, until the server does not
 /// answer or the stream can no longer be trusted.
@@ -28,11 +27,13 @@ pub(super) async fn start(
     spec: JobSpec,
     limits: Option<SecretLimits>,
     form: PositionForm,
-    out: watch::Sender<SourceHeartbeat>,
+    watches: &SourceWatches,
 ) -> Result<impl Future<Output = Result<Infallible, Error>> + use<>, Error> {
     if spec.has_loop_guard() {
         source.cover_loop_guard();
     }
+    let (out, warning) = (watches.heartbeats.clone(), watches.warning.clone());
+    warning.send_replace(check_role(session).await?);
     out.send_replace(heartbeat::read(session, form).await?);
     let started_at = Instant::now();
     let mut polled_at = started_at;
@@ -54,6 +55,7 @@ pub(super) async fn start(
             if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {
                 return Err(moved_backwards(&spec));
             }
+            warning.send_replace(poll.warning.clone());
             out.send_replace(poll.heartbeat.clone());
         }
     })

@@ -101,6 +101,22 @@ pub fn rings(spec: &JobSpec, own: &[JobTableInfo], others: &[OtherJob]) -> Vec<R
             }
         }
     }
+    // A target is known by its first address, and is read by every job that reads one of its servers.
+    let targets = others
+        .iter()
+        .map(|other| &other.spec)
+        .chain([spec])
+        .filter_map(|job| job.sink.as_mysql());
+    for sink in targets {
+        for standby in sink.servers().iter().skip(1) {
+            for reader in by_source.get(&address(standby)).cloned().unwrap_or_default() {
+                let readers = by_source.entry(address(&sink.endpoint)).or_default();
+                if !readers.iter().any(|known| std::ptr::eq(*known, reader)) {
+                    readers.push(reader);
+                }
+            }
+        }
+    }
     let search = Search {
         home: sources(spec),
         start: address(spec.sink.endpoint()),
@@ -163,6 +179,10 @@ impl<'a> Search<'a> {
         self.by_source.get(place).map_or(&[], Vec::as_slice)
     }
 
+    fn is_home(&self, job: &JobSpec) -> bool {
+        job.sink.servers().iter().any(|server| self.home.contains(&address(server)))
+    }
+
     /// Whether any path of jobs leads back to the source, ignoring tables. This cheap check rules out a ring in nearly all cases.
     fn reaches_source(&self) -> bool {
         let mut seen = HashSet::from([self.start.clone()]);
@@ -170,7 +190,7 @@ impl<'a> Search<'a> {
         while let Some(place) = next.pop() {
             for other in self.from(&place) {
                 let to = address(other.spec.sink.endpoint());
-                if self.home.contains(&to) {
+                if self.is_home(&other.spec) {
                     return true;
                 }
                 if seen.insert(to.clone()) {
@@ -215,7 +235,7 @@ impl<'a> Search<'a> {
                 let rows = RowSubset::from_selected(&chosen);
                 let travels = arrived.rows.overlaps(&rows);
                 let place = address(other.spec.sink.endpoint());
-                let is_home = self.home.contains(&place) && (fold_case(&chosen.to) == fold_case(&table.source)) == is_same_table;
+                let is_home = self.is_home(&other.spec) && (fold_case(&chosen.to) == fold_case(&table.source)) == is_same_table;
                 let returns = if is_home && is_same_table {
                     rows.overlaps(&table.rows)
                 } else {

@@ -26,6 +26,10 @@ use crate::scope::selection::{SYSTEM_SCHEMAS, rules_of};
 
 /// Privileges needed to read the binlog and query its current position.
 pub const BINLOG_PRIVILEGES: [&str; 2] = ["REPLICATION SLAVE", "REPLICATION CLIENT"];
+/// Privileges needed to list a server's replication channels.
+pub const CHANNEL_PRIVILEGES: &str = "USAGE /*!50700 , REPLICATION CLIENT */ /*M! , SLAVE MONITOR */";
+/// The table that shows the roles in a Group Replication group.
+pub const GROUP_MEMBERS: &str = "performance_schema.replication_group_members";
 /// Privileges that the sink needs to read and write rows on the target.
 pub const ROW_PRIVILEGES: [&str; 4] = ["SELECT", "INSERT", "UPDATE", "DELETE"];
 /// Privileges that the sink needs to create missing tables and to apply the source's schema changes.
@@ -195,8 +199,7 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     for scope in &schemas {
         account.grant(Sometimes, "CREATE TEMPORARY TABLES", scope, LABELS_REASON);
     }
-    let reason = "on MariaDB, checks whether the source is a replica that does not log replicated changes";
-    account.grant(Always, "USAGE /*M! , SLAVE MONITOR */", EVERYTHING, reason);
+    account.grant_to_probe();
     let reason = "only on Amazon RDS and Aurora: reads how long the binary log is kept";
     account.grant(Sometimes, "EXECUTE", "PROCEDURE mysql.rds_show_configuration", reason);
     let reason = "only where applications use XA transactions";
@@ -269,6 +272,7 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     account.grant(Always, "USAGE /*!80018 , REPLICATION_APPLIER */", EVERYTHING, reason);
     let reason = "only on MariaDB, with --row-events: writes rows as row events, and lets the account write to every schema";
     account.grant(RowEvents, "USAGE /*M! , BINLOG REPLAY */", EVERYTHING, reason);
+    account.grant_to_probe();
     if sink.objects {
         account.grant_to_create_programs(&scopes(rules.iter().flat_map(target_scopes)));
     }
@@ -387,6 +391,14 @@ impl AccountGrants {
         let grants = self.statements.iter().filter(|statement| statement.sql.starts_with("GRANT "));
         let applied = grants.filter(|statement| statement.need == GrantRequirement::Always || optional.contains(&statement.need));
         Ok(applied.cloned().collect())
+    }
+
+    fn grant_to_probe(&mut self) {
+        let reason = "asks whether the server is a replica";
+        self.grant(GrantRequirement::Always, CHANNEL_PRIVILEGES, EVERYTHING, reason);
+        let reason = "asks whether the server is the primary of a group";
+        let servers = [ServerClass::MySql57, ServerClass::MySql80, ServerClass::MySql82];
+        self.grant_on(&servers, GrantRequirement::Always, "SELECT", GROUP_MEMBERS, reason);
     }
 
     fn grant_despite_read_only(&mut self) {

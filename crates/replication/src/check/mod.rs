@@ -14,8 +14,8 @@ mod table_plan;
 pub use catalog::{CatalogEntry, CatalogSchema, SourceCatalog};
 pub use connections::{ConnectionBudget, Shortage};
 pub use grants::{
-    AccountGrants, BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, GrantRequirement, GrantScope, GrantStatement, JobGrants,
-    NARROW_PATTERN_FIX, ROW_PRIVILEGES, job_schemas, literal_prefix, pattern_scopes,
+    AccountGrants, BINLOG_PRIVILEGES, CHANNEL_PRIVILEGES, DEFINITION_PRIVILEGES, GROUP_MEMBERS, GrantRequirement, GrantScope,
+    GrantStatement, JobGrants, NARROW_PATTERN_FIX, ROW_PRIVILEGES, job_schemas, literal_prefix, pattern_scopes,
 };
 pub use guard_context::GuardContext;
 pub use log_coverage::{LogSettings, SchemaFilter};

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::finding::Check;
 use crate::diagnostic::error_code::ErrorCode;
 use crate::diagnostic::{Diagnostic, Severity};
+use crate::job::database::have_common_server;
 use crate::job::spec::{JobSpec, SinkSpec};
 use crate::scope::fan_in::{RowSubset, may_collide, separate_origins};
 use crate::scope::matcher::{Matcher, may_map_to};
@@ -122,8 +123,7 @@ pub fn shares_table(spec: &JobSpec, other: &JobSpec, is_same_server: bool, targe
 
 /// Whether both jobs write to the same server address and, for Kafka, use the same topic prefix.
 pub fn has_same_target(spec: &JobSpec, other: &JobSpec) -> bool {
-    let (one, two) = (spec.sink.endpoint(), other.sink.endpoint());
-    topic_prefix(spec) == topic_prefix(other) && one.host.eq_ignore_ascii_case(&two.host) && one.port == two.port
+    topic_prefix(spec) == topic_prefix(other) && have_common_server(&spec.sink.servers(), &other.sink.servers())
 }
 
 fn topic_prefix(job: &JobSpec) -> Option<&str> {

@@ -18,7 +18,7 @@ pub fn failback_name(job: &JobName) -> JobName {
     )
 }
 
-/// Returns the job with source and target swapped. Each server keeps its account and placement rules.
+/// Returns the job with source and target swapped. Each site keeps its servers, account and placement rules.
 pub fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
     let mut back = JobSpec {
         name: failback_name(&spec.name),
@@ -29,8 +29,9 @@ pub fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
     swap(&mut back.source.endpoint, back.sink.endpoint_mut());
     swap(&mut back.source.constraints, &mut back.sink.constraints);
     swap(&mut back.source.preferences, &mut back.sink.preferences);
-    (back.source.start, back.source.standbys) = (start, Vec::new());
+    back.source.start = start;
     if let Some(sink) = back.sink.as_mysql_mut() {
+        swap(&mut back.source.standbys, &mut sink.standbys);
         sink.existing_table = ExistingTable::Empty;
     }
     back

@@ -14,6 +14,7 @@ use crate::objects::{DefinerLimit, InstallReport, InstallStage, ItemKind, ItemNa
 use crate::scope::JobScope;
 use crate::serialization::is_default;
 use crate::stream::{PositionForm, TransactionSet};
+use crate::topology::ServerProbe;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerCommand {
@@ -151,6 +152,21 @@ impl ServerCommand {
         }
     }
 
+    /// Whether only the primary of a site may answer. A replica may be read as a source, but its state says nothing about a target.
+    pub fn needs_primary(&self, server: Task) -> bool {
+        match self {
+            // A former primary must still say how it has decided.
+            Self::Inspect | Self::Commit(..) | Self::Abort(_) => false,
+            Self::Survey(_)
+            | Self::ReadCounters(_)
+            | Self::FindWriters(_)
+            | Self::ReadObjects { .. }
+            | Self::DigestPrograms { .. }
+            | Self::ReadProgress(_) => server == Task::Sink,
+            _ => true,
+        }
+    }
+
     /// Whether the command runs statements for every object or table, and so may take minutes.
     pub fn is_slow(&self) -> bool {
         matches!(self, Self::ReadObjects { .. } | Self::InstallObjects { .. })
@@ -206,6 +222,9 @@ pub struct ServerReply {
     /// The result of a `RestoreTables` command; otherwise empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restoration: RestorationReport,
+    /// The server's role before the command; `None` in the reply of an older peer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<ServerProbe>,
 }
 
 impl ServerReply {
@@ -283,7 +302,7 @@ pub struct ServerSurvey {
     pub account: String,
     /// The user names that can write despite `read_only`, whatever the schema.
     pub unrestricted_users: Vec<String>,
-    /// Whether MySQL's native replication writes to the server.
+    /// Whether the server has a replication channel.
     pub is_replica: bool,
     /// Whether the server lacks `SET PERSIST`, so that a restart resets `read_only`.
     pub forgets_settings: bool,

@@ -317,6 +317,15 @@ error_codes! {
     GrantOnSystemSchema = 2231,
     AccessNotApproved = 2232,
     TestAlertUndelivered = 2301,
+    NoPrimary = 2401,
+    SeveralPrimaries = 2402,
+    MultiPrimaryGroup = 2403,
+    UnsupportedProxy = 2404,
+    StandbyOpened = 2405,
+    FormerPrimary = 2406,
+    RoleUnknown = 2407,
+    SourceReplicaStopped = 2408,
+    GroupReplicationRules = 2409,
 }
 
 impl ErrorCode {

@@ -48,6 +48,16 @@ pub fn split_address(address: &str) -> Option<(String, u16)> {
     Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
 }
 
+/// Whether two lists of servers share an address, and so belong to one site.
+pub fn have_common_server(some: &[DatabaseSpec], others: &[DatabaseSpec]) -> bool {
+    let is_listed = |one: &DatabaseSpec| {
+        others
+            .iter()
+            .any(|other| one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port)
+    };
+    some.iter().any(is_listed)
+}
+
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<core::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }

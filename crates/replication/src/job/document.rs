@@ -230,7 +230,7 @@ pub fn plain_passwords(value: &mut Value) -> Vec<(&str, &mut Value)> {
 mod tests {
     use super::*;
     use crate::fixtures::spec;
-    use crate::job::spec::{source_endpoint, target_endpoint};
+    use crate::job::spec::{source_endpoint, target_servers};
     use crate::job::spec_diff::field_path;
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
         let document = to_document(&job);
         assert_eq!(answers(&document), [true; 4]);
         assert_eq!(source_endpoint(&document).as_ref(), Some(&job.source.endpoint));
-        assert_eq!(target_endpoint(&document).as_ref(), Some(job.sink.endpoint()));
+        assert_eq!(target_servers(&document), job.sink.servers());
     }
 
     /// Returns the JSON pointer of each key outside arrays, for the kind of sink that `values` has.

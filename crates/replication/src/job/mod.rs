@@ -34,7 +34,7 @@ pub use setting::Setting;
 pub use spec::{
     AFFINITY_OPERATORS, Affinity, ApplySpec, ChosenPeer, Compression, ConnectionLimit, Constraint, CopySpec, ExistingTable,
     JobSpec, LinkSpec, MysqlSink, OPERATORS, Preferences, SinkSpec, SinkTaskSpec, SourceSpec, Spread, SpreadTarget, StartPoint,
-    Task, ThreadLimit, source_endpoint, target_endpoint,
+    Task, ThreadLimit, source_endpoint, target_servers,
 };
 pub use status::{
     Activity, CopySuspension, DefinitionProgress, DurablePosition, KindGroup, LargeTransaction, LockHolder, LockWait,

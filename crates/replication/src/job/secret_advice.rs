@@ -69,11 +69,7 @@ pub(super) fn set_command(name: &str, addresses: &[String], options: &[&str]) ->
 
 /// Returns every address to which the task's secrets must be bound.
 pub(super) fn task_addresses(spec: &JobSpec, task: Task) -> Vec<String> {
-    addresses(&match (task, &*spec.sink) {
-        (Task::Source, _) => spec.source.servers(),
-        (Task::Sink, SinkSpec::Kafka(sink)) => sink.brokers(),
-        (Task::Sink, sink) => vec![sink.endpoint().clone()],
-    })
+    addresses(&spec.servers(task))
 }
 
 /// A job does not list the members of a server group, so they get a placeholder.

@@ -117,6 +117,12 @@ pub struct SinkStatus {
     /// Why the target may differ from the source until an operator acts, although changes still arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<Diagnostic>,
+    /// What an operator must know about the target's servers, most urgent first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Diagnostic>,
+    /// `host:port` of the server that the sink has chosen from `hosts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
     /// The sink's epoch; 0 until it has acquired the fence.
     pub epoch: Epoch,
     pub source: Option<NodeId>,
@@ -324,6 +330,9 @@ pub struct SourceStatus {
     /// The first tables that a pattern of the job matches, but that are skipped because they are named like working tables.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_tables: Vec<String>,
+    /// What an operator must know about the source server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<Diagnostic>,
 }
 
 /// The source task's progress in reading table definitions, which must finish before the first row is sent.

@@ -63,6 +63,7 @@ const PLAN: &[PlanEntry] = &[
     // A MySQL target
     entry("sink.host", TargetAddress).checked(),
     entry("sink.port", TargetAddress).checked(),
+    entry("sink.hosts", TargetAddress).checked(),
     entry("sink.certificate", Restart).checked(),
     entry("sink.meta_schema", Progress).checked(),
     entry("sink.on_conflict", NextGroup).settable().mysql_only(),

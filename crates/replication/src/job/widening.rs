@@ -40,10 +40,13 @@ pub fn newly_sent(old: Option<&JobSpec>, new: &JobSpec) -> Vec<String> {
     if old.accepts(Risk::HiddenTables) && *user != new.source.endpoint.user {
         sent.push(format!("tables that the account `{user}` cannot see"));
     }
-    let target = address(new.sink.endpoint());
-    if target != address(old.sink.endpoint()) {
-        sent.push(format!("all of its tables to {target}"));
-    }
+    let targets = |spec: &JobSpec| match spec.sink.as_mysql() {
+        Some(sink) => sink.servers().iter().map(address).collect(),
+        None => vec![address(spec.sink.endpoint())],
+    };
+    let known = targets(old);
+    let added = targets(new).into_iter().filter(|target| !known.contains(target));
+    sent.extend(added.map(|target| format!("all of its tables to {target}")));
     sent
 }
 

@@ -153,6 +153,9 @@ pub struct Program {
     context: ProgramContext,
     /// Whether this is an event that is enabled. `create_statement` never enables it.
     is_enabled: bool,
+    /// Whether this is an event that was read from a replica, which shows every event as disabled whatever its state on the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_state_unknown: bool,
     /// Whether this is a function that is neither deterministic nor read-only. A server with a binary log accepts it only with
     /// `log_bin_trust_function_creators`.
     pub is_unsafe_for_binlog: bool,
@@ -206,7 +209,7 @@ impl Program {
         reader.expect(&object.kind.to_string())?;
         reader.accept("IF NOT EXISTS");
         reader.qualified_name()?;
-        let mut is_enabled = false;
+        let mut is_enabled = Some(false);
         let header = match object.kind {
             ObjectKind::User => return None,
             ObjectKind::View => {
@@ -231,7 +234,8 @@ impl Program {
             header,
             body: reader.rest().to_owned(),
             context,
-            is_enabled,
+            is_enabled: is_enabled == Some(true),
+            is_state_unknown: is_enabled.is_none(),
             is_unsafe_for_binlog: false,
             runs_as_definer: true,
             is_invalid: false,
@@ -464,7 +468,8 @@ fn parse_trigger(reader: &mut TokenReader<'_>) -> Option<Header> {
     Some(Header::Trigger { timing, event })
 }
 
-fn parse_event(reader: &mut TokenReader<'_>, is_enabled: &mut bool) -> Option<Header> {
+/// `is_enabled` becomes `None` for an event on a replica.
+fn parse_event(reader: &mut TokenReader<'_>, is_enabled: &mut Option<bool>) -> Option<Header> {
     let optional_string = |reader: &mut TokenReader<'_>, keyword| reader.expect(keyword).and_then(|()| reader.string());
     reader.expect("ON SCHEDULE")?;
     let schedule = if reader.accept("AT") {
@@ -481,11 +486,13 @@ fn parse_event(reader: &mut TokenReader<'_>, is_enabled: &mut bool) -> Option<He
     reader.expect("ON COMPLETION")?;
     let is_preserved = !reader.accept("NOT");
     reader.expect("PRESERVE")?;
-    *is_enabled = reader.accept("ENABLE");
-    let disabled = ["DISABLE ON SLAVE", "DISABLE ON REPLICA", "DISABLE"];
-    if !*is_enabled && !disabled.iter().any(|state| reader.accept(state)) {
-        return None;
-    }
+    let states = [
+        ("ENABLE", Some(true)),
+        ("DISABLE ON SLAVE", None),
+        ("DISABLE ON REPLICA", None),
+        ("DISABLE", Some(false)),
+    ];
+    (_, *is_enabled) = states.into_iter().find(|(words, _)| reader.accept(words))?;
     let comment = optional_string(reader, "COMMENT");
     reader.expect("DO")?;
     Some(Header::Event {

@@ -2,7 +2,6 @@
 
 pub(crate) mod binlog_position;
 pub(crate) mod catalog;
-pub mod failover;
 pub(crate) mod fingerprint;
 mod gap;
 pub(crate) mod item;

@@ -1,4 +1,4 @@
-//! How much longer a source will keep the binlog that a lagging job still needs (docs/guides/source-failover.md#purged-binlogs).
+//! How much longer a source will keep the binlog that a lagging job still needs (docs/operations/binary-logs.md#purged-binlogs).
 
 use serde::{Deserialize, Serialize};
 

@@ -142,6 +142,9 @@ pub struct StatusView {
     /// See `SinkStatus::stale`.
     #[serde(skip)]
     pub stale: Option<Diagnostic>,
+    /// See `SinkStatus::warnings` and `SourceStatus::warning`.
+    #[serde(skip)]
+    pub warnings: Vec<Diagnostic>,
     /// What becomes of the views, stored programs and accounts; absent unless the target is a copy of whole schemas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<String>,
@@ -240,7 +243,12 @@ impl StatusView {
                 SinkSpec::Mysql(_) => String::new(),
                 SinkSpec::Kafka(sink) => format!(" (Kafka, {})", sink.records.format.as_str()),
             };
-            view.sink.endpoint = Some(address(spec.sink.endpoint()) + &kind);
+            let written = report.sink.as_ref().and_then(|sink| sink.server.clone());
+            let all = match spec.sink.as_mysql() {
+                Some(sink) => sink.servers().iter().map(address).collect(),
+                None => vec![address(spec.sink.endpoint())],
+            };
+            view.sink.endpoint = Some(written.unwrap_or_else(|| all.join(" or ")) + &kind);
         }
         view.sink.peer = seen.sink_peer();
         view.source.peer = seen.source_peer();
@@ -254,6 +262,7 @@ impl StatusView {
             .map(SourceStatus::text);
         if let Some(source) = &report.source {
             view.source.skipped_tables.clone_from(&source.skipped_tables);
+            view.warnings.extend(source.warning.clone());
         }
         if let Some(last) = record.last_progress() {
             view.fill_from_last(last);
@@ -315,6 +324,9 @@ impl StatusView {
             _ => report.sink.and_then(|sink| sink.reason).map(|reason| seen.advise(reason)),
         };
         view.explain(stall.as_ref(), &rfc3339(now_ms));
+        if let Some((problem, spec)) = view.problem.as_mut().zip(seen.spec.as_ref()) {
+            problem.suggest_hosts(spec, view.health.since_ms.map(|since| now_ms.saturating_sub(since)));
+        }
         view
     }
 
@@ -366,6 +378,7 @@ impl StatusView {
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.work.clone_from(&sink.work);
         self.stale.clone_from(&sink.stale);
+        self.warnings.splice(..0, sink.warnings.iter().cloned());
         self.sink.reason_code = sink.reason.as_ref().map(|reason| reason.code);
         // Until the sink has acquired the fence (epoch 0), the job table's position is more accurate than the sink's.
         if sink.epoch.0 > 0 {

@@ -6,6 +6,8 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode, Side};
 use peer_replication::ids::JobName;
 use peer_replication::job::advice::REPLACES_ROWS;
+use peer_replication::job::database::address;
+use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +47,27 @@ impl Problem {
             code: Some(code),
             ..Self::new(title(code).unwrap_or("an error has occurred"), detail, fix)
         }
+    }
+
+    /// Names `hosts` if a job's only address has led to a server of the wrong role for so long that no proxy seems to follow the primary.
+    pub(super) fn suggest_hosts(&mut self, spec: &JobSpec, stalled_ms: Option<u64>) {
+        const PATIENCE_MS: u64 = 60_000;
+        if self.code != Some(ErrorCode::NoPrimary) || stalled_ms < Some(PATIENCE_MS) {
+            return;
+        }
+        let is_only_server = |task| matches!(&spec.servers(task)[..], [only] if Some(address(only)) == self.server);
+        let table = if is_only_server(Task::Source) {
+            "[source]"
+        } else if is_only_server(Task::Sink) {
+            "[sink]"
+        } else {
+            return;
+        };
+        let hint = format!(
+            "To follow a failover, list all servers of the site in `hosts` under {table}; `peer explain {}` has the steps.",
+            ErrorCode::NoPrimary
+        );
+        self.fix = std::mem::take(&mut self.fix).note(hint);
     }
 
     /// Appends the lines that follow the headline.
@@ -108,12 +131,14 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
         .or_else(|| busy(view).filter(|_| is_behind))
         .or_else(|| slow(view))
         .or_else(|| view.stale.as_ref().map(Problem::from))
+        .or_else(|| site_warning(view, |code| code != ErrorCode::RoleUnknown))
         .or_else(|| differing(view))
         .or_else(|| held_by_operator(view))
         .or_else(|| switching(view))
         .or_else(|| unable_to_take_over(view))
         .or_else(|| alerting(view))
-        .or_else(|| waiting_to_start(view))?;
+        .or_else(|| waiting_to_start(view))
+        .or_else(|| site_warning(view, |_| true))?;
     problem.fix = problem.fix.for_job(&JobName(view.name.clone()));
     Some(problem)
 }
@@ -139,6 +164,13 @@ fn promoted(view: &StatusView) -> Option<Problem> {
         (PromotionState::Rejoined, Some(_)) => return None,
         (PromotionState::Rejoined, None) => Problem::new("", "", Action::nothing("The old source has rejoined.")),
     })
+}
+
+fn site_warning(view: &StatusView, is_wanted: fn(ErrorCode) -> bool) -> Option<Problem> {
+    view.warnings
+        .iter()
+        .find(|warning| is_wanted(warning.code))
+        .map(Problem::from)
 }
 
 fn unable_to_take_over(view: &StatusView) -> Option<Problem> {

@@ -198,6 +198,11 @@ impl ProgramInstaller<'_, '_> {
             wanted = wanted.with_definer(&self.run.own);
         }
         let mut remarks = Vec::new();
+        if original.is_state_unknown {
+            let remark = "disabled, because a replica does not show whether its primary runs the event; if it should run, enable it \
+                          with ALTER EVENT when the target becomes the primary";
+            remarks.push(remark.to_owned());
+        }
         if self.lacks_definer(original, wanted.definer()).await? {
             let found = format!("its definer {} does not exist on the target", wanted.definer());
             if self.run.plan.job.is_some() {
@@ -211,7 +216,7 @@ impl ProgramInstaller<'_, '_> {
         let replaces = match programs::read(self.run.session, wanted.object()).await? {
             Lookup::Missing => false,
             Lookup::Unreadable(reason) => return Ok(Step::Withheld(format!("on the target, {reason}"))),
-            Lookup::Found(actual) if actual.is_enabled() && !original.is_enabled() => {
+            Lookup::Found(actual) if actual.is_enabled() && !original.is_enabled() && !original.is_state_unknown => {
                 return Ok(Step::Failed(
                     "it is enabled on the target, but disabled on the source".to_owned(),
                 ));

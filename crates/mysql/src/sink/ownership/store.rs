@@ -9,8 +9,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use peer_flow::sink::OwnershipStore;
 use peer_replication::apply::TargetInspection;
-use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId};
+use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName};
 use peer_replication::job::MysqlSink;
+use peer_replication::job::database::DatabaseSpec;
 use peer_replication::ownership::{AcquireRequest, EvictedOwner, FenceRow};
 use peer_replication::scope::JobScope;
 use peer_replication::stream::{Catalog, CopyRow, TransactionSet};
@@ -29,6 +30,7 @@ use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::notices::Notice;
 use crate::sink::ownership::{conflict_store, fence_row, progress_store, upgrade};
 use crate::sink::session_pool::SessionPool;
+use crate::topology::{ServerSet, fence_server};
 
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
@@ -53,29 +55,41 @@ impl ReportKind {
 /// The fences and the progress of jobs in one target.
 #[derive(Clone, Debug)]
 pub struct Ownership {
-    database: Database,
+    connector: Connector,
+    servers: Vec<DatabaseSpec>,
     meta: Meta,
-    /// Used to read fences, because a peer reads those of all jobs at once when their owner has failed.
-    pool: Arc<SessionPool>,
+    /// A sink's sessions on its server. They are used to read fences, because a peer reads those of all jobs at once when their owner
+    /// has failed.
+    pool: Option<Arc<SessionPool>>,
 }
 
 impl Ownership {
     pub fn new(connector: &Connector, sink: &MysqlSink) -> Self {
-        let database = connector.database(&sink.endpoint);
-        Self::with_pool(database.clone(), &sink.meta_schema, SessionPool::new(database))
-    }
-
-    pub(crate) fn with_pool(database: Database, meta_schema: &str, pool: Arc<SessionPool>) -> Self {
         Self {
-            pool,
-            database,
-            meta: Meta::new(meta_schema),
+            connector: connector.clone(),
+            servers: sink.servers(),
+            meta: Meta::new(&sink.meta_schema),
+            pool: None,
         }
     }
 
-    /// Opens a session; `None` if the meta tables do not exist because no job has ever written to this target.
-    async fn open(&self) -> Result<Option<Session>, Error> {
-        let mut session = Session::connect(&self.database).await?;
+    pub(crate) fn with_pool(database: &Database, meta_schema: &str, pool: Arc<SessionPool>) -> Self {
+        Self {
+            connector: database.connector().clone(),
+            servers: vec![database.spec().clone()],
+            meta: Meta::new(meta_schema),
+            pool: Some(pool),
+        }
+    }
+
+    /// Returns the servers among which the job looks for its primary.
+    pub fn primary(&self, job: &JobName) -> ServerSet {
+        ServerSet::target(&self.connector, &self.servers, job, self.meta.schema())
+    }
+
+    /// Opens a session on the primary; `None` if the meta tables do not exist because no job has ever written to this target.
+    async fn open(&self, job: &JobId) -> Result<Option<Session>, Error> {
+        let mut session = self.primary(&job.name).connect().await?;
         if upgrade::open(&mut session, &self.meta).await? {
             return Ok(Some(session));
         }
@@ -85,7 +99,7 @@ impl Ownership {
 
     /// Returns a job's tables as last committed, and the copy progress of each.
     pub async fn tables(&self, job: &JobId) -> Result<(Vec<TableSchema>, Vec<CopyRow>), Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(Default::default());
         };
         let tables = progress_store::read_tables(&mut session, &self.meta, job).await?;
@@ -96,7 +110,7 @@ impl Ownership {
 
     /// Returns the scope that the target has adopted; `None` before the job's first commit.
     pub async fn scope(&self, job: &JobId) -> Result<Option<JobScope>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(None);
         };
         let scope = progress_store::read_json(&mut session, &self.meta, job, "scope").await?;
@@ -106,7 +120,7 @@ impl Ownership {
 
     /// Returns the copy progress of a table; `None` if the job does not copy it.
     pub async fn copy_of(&self, job: &JobId, table: &TableName) -> Result<Option<CopyRow>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(None);
         };
         let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
@@ -115,7 +129,7 @@ impl Ownership {
     }
 
     /// Returns the server's estimate of the total number of rows in these target tables.
-    pub async fn estimated_rows(&self, tables: &[TableName]) -> Result<u64, Error> {
+    pub async fn estimated_rows(&self, job: &JobName, tables: &[TableName]) -> Result<u64, Error> {
         if tables.is_empty() {
             return Ok(0);
         }
@@ -123,7 +137,7 @@ impl Ownership {
             .iter()
             .map(|name| format!("({}, {})", quote::text(&name.schema), quote::text(&name.table)));
         let names = names.collect::<Vec<_>>().join(", ");
-        let mut session = Session::connect(&self.database).await?;
+        let mut session = self.primary(job).connect().await?;
         let sql = format!(
             "SELECT CAST(IFNULL(SUM(table_rows), 0) AS UNSIGNED) FROM information_schema.{} WHERE (table_schema, table_name) IN ({names})",
             session.flavor().table_statistics()
@@ -135,7 +149,7 @@ impl Ownership {
 
     /// Returns the stored report of a comparison, if there is one.
     pub async fn report(&self, job: &JobId, kind: ReportKind) -> Result<Option<String>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(None);
         };
         let sql = format!("SELECT {} FROM {}", kind.column(), self.meta.job_rows("verification", job));
@@ -150,7 +164,7 @@ impl Ownership {
     /// # Errors
     /// The target rejects the write.
     pub async fn save_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<bool, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(false);
         };
         fence::prepare_control(&mut session).await?;
@@ -223,6 +237,7 @@ impl Ownership {
         }
         session.execute(self.meta.purge_statement(job)).await?;
         Notice::purge(session, &self.meta, job).await?;
+        fence_server::purge(session, &self.meta, job).await?;
         object_store::purge(session, self.meta.schema(), job).await?;
         session.execute("COMMIT").await.map(drop)
     }
@@ -249,14 +264,18 @@ impl OwnershipStore for Ownership {
     type Error = Error;
 
     async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Error> {
-        let mut session = self.pool.borrow().await?;
+        let pool = match &self.pool {
+            Some(pool) => Arc::clone(pool),
+            None => SessionPool::new(self.primary(&job.name).choose().await?),
+        };
+        let mut session = pool.borrow().await?;
         // Do not check first whether the table exists. A table that is briefly hidden from the account would look missing,
         // and the owner would appear to have lost the fence.
         let mut read = fence_row::read(&mut session, &self.meta, job).await;
         if matches!(read, Err(Error::Lost { .. })) {
             // An outage has ended the idle sessions. The pool now discards them, and a new one shows whether the server is back.
             drop(session);
-            session = self.pool.borrow().await?;
+            session = pool.borrow().await?;
             read = fence_row::read(&mut session, &self.meta, job).await;
         }
         // A missing table or column suggests a schema of an older release.
@@ -273,7 +292,7 @@ impl OwnershipStore for Ownership {
     }
 
     async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(job).await? else {
             return Ok(TargetInspection::default());
         };
         let sql = format!("SELECT gtid_set FROM {}", self.meta.job_rows("progress", job));
@@ -286,7 +305,7 @@ impl OwnershipStore for Ownership {
     }
 
     async fn earlier_incarnations(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(&request.job).await? else {
             return Ok(Vec::new());
         };
         let sql = format!(
@@ -306,7 +325,7 @@ impl OwnershipStore for Ownership {
     }
 
     async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(&request.job).await? else {
             return Ok(None);
         };
         fence::prepare_control(&mut session).await?;
@@ -316,7 +335,7 @@ impl OwnershipStore for Ownership {
     }
 
     async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EvictedOwner>, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(&request.job).await? else {
             return Ok(None);
         };
         fence::prepare_control(&mut session).await?;
@@ -325,7 +344,7 @@ impl OwnershipStore for Ownership {
     }
 
     async fn purge(&self, request: &AcquireRequest) -> Result<bool, Error> {
-        let Some(mut session) = self.open().await? else {
+        let Some(mut session) = self.open(&request.job).await? else {
             return Ok(false);
         };
         fence::prepare_control(&mut session).await?;

@@ -64,7 +64,7 @@ pub(super) async fn check(
     findings.extend(check_names(session, &missing).await?);
     let schemas: Vec<TableSchema> = missing.iter().filter_map(|table| schema_of(table)).collect();
     let meta = Meta::new(spec.sink.meta_schema());
-    let target = session.connector().database(spec.sink.endpoint());
+    let target = session.database().clone();
     match dry_run(&target, &meta, &schemas, TIMEOUT).await {
         Ok(mut answers) => {
             // Count the tables whose definitions were too long to send to this peer as untried.

@@ -4,6 +4,7 @@
 //! `precheck_target` when it starts.
 
 mod dry_run;
+mod group_rules;
 mod target_server;
 mod target_sessions;
 mod target_tables;
@@ -16,8 +17,9 @@ use peer_replication::check::circular::{self, rings_with};
 use peer_replication::check::finding::Check;
 use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
-use peer_replication::job::{JobSpec, MysqlSink};
+use peer_replication::job::{JobSpec, MysqlSink, Task};
 use peer_replication::scope::selection::target_schemas;
+use peer_replication::topology::Purpose;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -26,10 +28,11 @@ use crate::credentials;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::meta_schema::TARGET_NAME;
-use crate::preflight::{WallClock, access, connections, pair, read_clock, settings};
+use crate::preflight::{WallClock, access, connections, pair, read_clock, role, settings, standbys};
 use crate::session::Session;
 use crate::sink::tables::events;
 use crate::source::binlog::positions;
+use crate::topology::{self, ServerSet};
 
 /// Checks the target, using what the request says about the source, the job and other jobs.
 ///
@@ -46,10 +49,20 @@ pub fn check_target<'a>(
         let source = question.source.as_ref();
         let mut report = CheckReport::default();
         let findings = &mut report.findings;
-        let endpoint = &connector.database(spec.sink.endpoint()).resolve()?;
+        let endpoint = &match ServerSet::of_task(connector, spec, Task::Sink).choose().await {
+            Err(Error::Failover(refusal) | Error::Refused(refusal)) => {
+                findings.push(*refusal);
+                return Ok(report);
+            }
+            chosen => chosen?,
+        };
         findings.push(checks::check_secret(spec, endpoint, "target"));
         let Some(mut session) = access::connect_checked(endpoint, "target", findings).await else {
             findings.push(pair::check_endpoints(spec));
+            return Ok(report);
+        };
+        let purpose = Purpose::write(&spec.name, &sink.meta_schema);
+        let Some(probe) = role::check(&mut session, &purpose, "target", findings).await? else {
             return Ok(report);
         };
         report.clock = Some(read_clock(&mut session, now_us).await?);
@@ -64,6 +77,11 @@ pub fn check_target<'a>(
         credentials::permit_schemas(endpoint, tables.iter().map(|table| table.schema.as_str()))?;
         let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
         target_details(&mut session, spec, &grants, &tables, findings).await?;
+        findings.push(target_server::check_channels(&probe));
+        if probe.is_in_group() {
+            findings.extend(group_rules::check(&mut session, source).await?);
+        }
+        findings.extend(standbys::check(&mut session, spec, Task::Sink).await);
         findings.push(target_sessions::check(&mut session, spec, &grants).await?);
         findings.push(connections::check(&mut session, &grants, "target", &endpoint.user, question.other_jobs).await?);
         if let Some(source) = source {
@@ -98,6 +116,7 @@ pub fn check_target<'a>(
 /// # Errors
 /// Same as `check_target`.
 pub(crate) async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Diagnostic>, Error> {
+    topology::require(session, &Purpose::write(&spec.name, &sink.meta_schema)).await?;
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()
@@ -146,7 +165,6 @@ async fn target_details(
 ) -> Result<(), Error> {
     findings.extend(target_server::check_durability(session).await?);
     findings.extend(target_server::check_own_binlog(session).await?);
-    findings.push(target_server::check_replica(session, grants).await?);
     let tables: Vec<TableName> = tables.iter().copied().cloned().collect();
     findings.push(events::check(session, spec, &tables, grants).await?);
     Ok(())

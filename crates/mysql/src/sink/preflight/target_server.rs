@@ -2,14 +2,15 @@
 
 use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side};
+use peer_replication::topology::ServerProbe;
 
-use crate::activity;
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive};
 use crate::preflight::settings::{self, global, global_number};
 use crate::session::Session;
 
+/// The server must be known to be a primary, because the fix unlocks it.
 pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Diagnostic, Error> {
     let sql = format!(
         "SELECT @@GLOBAL.read_only, {}",
@@ -78,30 +79,20 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Diagno
 }
 
 /// Checks whether the target is a replica, which would apply changes from its own primary concurrently with the job.
-pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Result<Diagnostic, Error> {
+pub(super) fn check_channels(probe: &ServerProbe) -> Diagnostic {
     let check = Check::new(ErrorCode::TargetIsReplica, "replication on the target");
-    // Avoid SHOW REPLICA STATUS. The driver would keep one pooled buffer for each of the sixty result columns, and each buffer
-    // would later grow to the size of the largest statement (about 60 MiB in total, measured with 1 MiB statements, 2026-11-21).
-    let processes = match activity::all_processes(session).await {
-        Err(Error::Unsuitable(refusal)) => return Ok(check.warn(refusal.found, refusal.expected, refusal.fix)),
-        result => result?,
-    };
-    let threads = processes
-        .iter()
-        .filter(|process| process.user == "system user" && process.command != "Daemon")
-        .count();
-    if threads > 0 {
-        return Ok(check.warn(
-            format!("the target replicates from another server, with {threads} threads"),
+    match (probe.channels.iter().find(|channel| channel.is_started), &probe.missing_grant) {
+        (Some(channel), _) => check.warn(
+            format!("the target replicates from {}", channel.source),
             "one writer per table, because rows from replication and from the job may conflict",
             Action::sql("STOP REPLICA").note("Do this only if the replica is no longer needed."),
-        ));
+        ),
+        (None, Some(grant)) => {
+            let hidden = "replication channels, which may write to the same tables as the job";
+            inconclusive(check, Severity::Warn, hidden, Action::sql(grant.clone())).into_advice()
+        }
+        (None, None) => check.ok("not running"),
     }
-    if !grants.has_global("PROCESS") {
-        let hidden = "replication threads, which may write to the same tables as the job";
-        return Ok(inconclusive(check, Severity::Warn, hidden, grant("PROCESS", "*.*", grants)).into_advice());
-    }
-    Ok(check.ok("not running"))
 }
 
 /// Checks the target's binlog settings. The target's replicas and any jobs that read from the target depend on that binlog.

@@ -25,6 +25,8 @@ use crate::sink::ownership::notices::Notice;
 use crate::sink::tables::create;
 use crate::sink::tables::shared::{self, SharedTableWriter, declares_merge, has_rows_where};
 use crate::suggested_sql::rename_to_backup;
+use crate::topology::ServerSet;
+use peer_replication::job::Task;
 
 /// Gives a table that is new to the job its contract, and returns whether the target has current rows within its boundary.
 /// `existing` is what the job's settings say about such rows.
@@ -228,7 +230,7 @@ pub async fn refresh_contracts(
     job: &JobId,
     tables: &mut [TableSchema],
 ) -> Result<(), Error> {
-    let mut session = Session::connect(&connector.database(spec.sink.endpoint())).await?;
+    let mut session = ServerSet::of_task(connector, spec, Task::Sink).connect().await?;
     let meta = Meta::new(spec.sink.meta_schema());
     if inspect::table_exists(&mut session, &TableName::new(meta.schema(), "table_definition")).await? {
         let names: Vec<TableName> = tables.iter().map(|table| table.target_name().clone()).collect();

@@ -52,6 +52,13 @@ impl<'a> TransactionWriter<'a> {
         let next = self.committer.committed().after(group);
         match self.resolver().try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
+            // The target logs whole rows, so the size of a group there is unknown until it commits.
+            Err(GroupFailure::Commit(error)) if error.is_refused_by_group() => {
+                if group.parts.iter().all(|part| part.gtid == group.parts[0].gtid) {
+                    return Err(error);
+                }
+                self.replay(group).await
+            }
             Err(failure) if !is_row_error(&failure) || self.tables.request_full_images(group) => {
                 Err(self.committer.owner().explain(failure, &statements).await)
             }

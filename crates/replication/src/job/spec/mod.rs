@@ -22,8 +22,8 @@ use smart_default::SmartDefault;
 
 pub use self::placement::{AFFINITY_OPERATORS, Affinity, ChosenPeer, Constraint, OPERATORS, Preferences, Spread, SpreadTarget};
 use self::scope_keys::ScopeKeys;
-use self::servers::{SinkTable, SourceTable, TargetServer};
-pub use self::servers::{source_endpoint, target_endpoint};
+use self::servers::{SinkTable, SourceTable, all_servers};
+pub use self::servers::{source_endpoint, target_servers};
 pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};
@@ -143,13 +143,10 @@ impl JobSpec {
 
     /// Returns the addresses on other machines that a task may reach without TLS.
     pub fn plain_text_servers(&self, task: Task) -> Vec<String> {
-        let servers = match (task, &self.sink.kind) {
-            (Task::Source, _) => self.source.servers(),
-            (Task::Sink, SinkSpec::Mysql(sink)) => vec![sink.endpoint.clone()],
-            (Task::Sink, SinkSpec::Kafka(sink)) if sink.is_stdout => Vec::new(),
-            (Task::Sink, SinkSpec::Kafka(sink)) => sink.brokers(),
-        };
-        servers
+        if task == Task::Sink && matches!(&self.sink.kind, SinkSpec::Kafka(sink) if sink.is_stdout) {
+            return Vec::new();
+        }
+        self.servers(task)
             .iter()
             .filter(|server| server.allows_plain_text())
             .map(address)
@@ -203,6 +200,15 @@ impl JobSpec {
         }
     }
 
+    /// Returns all servers or brokers that the job names for a task.
+    pub fn servers(&self, task: Task) -> Vec<DatabaseSpec> {
+        match task {
+            Task::Source => self.source.servers(),
+            Task::Sink => self.sink.servers(),
+        }
+    }
+
+    /// Returns a task's login, with the address of its first server.
     pub fn database(&self, task: Task) -> &DatabaseSpec {
         match task {
             Task::Source => &self.source.endpoint,
@@ -309,7 +315,7 @@ pub struct SourceSpec {
     pub start: StartPoint,
     /// The maximum size of a relay log on the peer of the source task. The job continues from the relay log if the source has
     /// purged its binary log.
-    #[schemars(example = &"10 GiB", extend("x-see" = "../guides/source-failover.md"))]
+    #[schemars(example = &"10 GiB", extend("x-see" = "../operations/binary-logs.md"))]
     // At the maximum, the relay log has about 16,000 files.
     #[serde(default, rename = "relay", with = "Size::<MIB, TIB>")]
     pub relay_bytes: Option<u64>,
@@ -326,8 +332,7 @@ pub struct SourceSpec {
 impl SourceSpec {
     /// Returns all servers that the job may read, in the order of `hosts`.
     pub fn servers(&self) -> Vec<DatabaseSpec> {
-        let standbys = self.standbys.iter().map(|standby| self.endpoint.at(standby));
-        [self.endpoint.clone()].into_iter().chain(standbys).collect()
+        all_servers(&self.endpoint, &self.standbys)
     }
 
     /// Whether the job can fail over to another source server.
@@ -402,7 +407,14 @@ pub enum SinkSpec {
 }
 
 impl SinkSpec {
-    /// Returns the address and credentials of the MySQL server, or of the first Kafka broker.
+    pub fn servers(&self) -> Vec<DatabaseSpec> {
+        match self {
+            Self::Mysql(sink) => sink.servers(),
+            Self::Kafka(sink) => sink.brokers(),
+        }
+    }
+
+    /// Returns the address and credentials of the first MySQL server or Kafka broker.
     pub fn endpoint(&self) -> &DatabaseSpec {
         match self {
             Self::Mysql(sink) => &sink.endpoint,
@@ -473,11 +485,15 @@ impl SinkSpec {
     }
 }
 
-/// `[sink]` of a job that writes to MySQL.
+/// `[sink]` of a job that writes to MySQL. Serialize it only as part of a [`JobSpec`], which adds the keys of the servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MysqlSink {
-    #[serde(flatten, with = "Via::<TargetServer>")]
+    /// Address and credentials of the target: `host`, or the first entry of `hosts`.
+    #[serde(skip)]
     pub endpoint: DatabaseSpec,
+    /// Host and port of the remaining entries of `hosts`, which use the same credentials.
+    #[serde(skip)]
+    pub standbys: Vec<(String, u16)>,
     /// The schema on the target in which peer stores the job's progress. A system schema is not allowed.
     #[schemars(example = &"peer_orders", extend("x-format" = TextFormat::Identifier))]
     #[serde(default = "default_meta_schema")]
@@ -533,6 +549,11 @@ fn default_meta_schema() -> String {
 }
 
 impl MysqlSink {
+    /// Returns all servers that the job may write to, in the order of `hosts`.
+    pub fn servers(&self) -> Vec<DatabaseSpec> {
+        all_servers(&self.endpoint, &self.standbys)
+    }
+
     pub fn skips_truncate(&self) -> bool {
         self.on_ddl.action(DdlKind::Truncate) == DdlAction::Skip
     }

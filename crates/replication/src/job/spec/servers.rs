@@ -28,9 +28,19 @@ pub fn source_endpoint(document: &Value) -> Option<DatabaseSpec> {
     Some(endpoint)
 }
 
-/// Like [`source_endpoint`], for the target; `None` if the target is not MySQL.
-pub fn target_endpoint(document: &Value) -> Option<DatabaseSpec> {
-    TargetServer::deserialize(&document["sink"]).ok().map(DatabaseSpec::from)
+/// Returns the target servers of a job's document, without reading the rest of the job; none if the target is not MySQL.
+pub fn target_servers(document: &Value) -> Vec<DatabaseSpec> {
+    let servers = SinkServers::deserialize(&document["sink"])
+        .ok()
+        .and_then(|servers| servers.into_servers().ok());
+    servers.map_or_default(|(first, standbys)| all_servers(&first, &standbys))
+}
+
+/// Returns `first` and the other servers that share its login.
+pub(super) fn all_servers(first: &DatabaseSpec, others: &[HostAndPort]) -> Vec<DatabaseSpec> {
+    once(first.clone())
+        .chain(others.iter().map(|other| first.at(other)))
+        .collect()
 }
 
 choice! {
@@ -100,6 +110,21 @@ impl MysqlLogin {
         }
     }
 
+    /// Returns the first server that these keys name, and the addresses of the others.
+    fn at_each(
+        self,
+        host: Option<String>,
+        port: Option<u16>,
+        hosts: Option<Vec<String>>,
+    ) -> Result<(DatabaseSpec, Vec<HostAndPort>), &'static str> {
+        let addresses = match hosts {
+            Some(hosts) => parse_addresses(&hosts)?,
+            None => Vec::from_iter(host.map(|host| (host, port.unwrap_or(MYSQL_PORT)))),
+        };
+        let ((host, port), others) = addresses.split_first().ok_or("a server has no host")?;
+        Ok((self.at(host.clone(), *port), others.to_vec()))
+    }
+
     fn at(self, host: String, port: u16) -> DatabaseSpec {
         DatabaseSpec {
             host,
@@ -137,13 +162,14 @@ struct SourceServers {
     /// The port of `host`. Not allowed with `hosts` or a group.
     #[schemars(range(min = 1), example = 3307, extend("default" = MYSQL_PORT, "x-explicit" = true))]
     port: Option<u16>,
-    /// The primary and its replicas, in place of `host` and `port`. The job reads the writable server and follows a failover.
+    /// The servers of a group, or a primary and its replicas, in place of `host` and `port`. The job reads the primary, and follows a
+    /// failover.
     /// When you update the job, the new list must include at least one server from the old list.
     #[schemars(length(min = 1, max = SERVERS_MAX))]
     #[schemars(extend("examples" = [["db1:3306", "db2:3306"]]))]
     #[schemars(extend("uniqueItems" = true))]
     #[schemars(extend("x-format" = TextFormat::Address))]
-    #[schemars(extend("x-see" = "../guides/source-failover.md"))]
+    #[schemars(extend("x-see" = "../guides/several-servers.md"))]
     #[schemars(extend("x-type" = "array of 1 to 9 `HOST:PORT`"))]
     hosts: Option<Vec<String>>,
     #[serde(flatten)]
@@ -157,16 +183,12 @@ struct SourceServers {
 impl SourceServers {
     /// Returns the first server, and the addresses of the others.
     fn into_servers(self) -> Result<(DatabaseSpec, Vec<HostAndPort>), &'static str> {
-        let addresses = match self.hosts {
-            Some(hosts) => parse_addresses(&hosts)?,
-            None => Vec::from_iter(self.host.map(|host| (host, self.port.unwrap_or(MYSQL_PORT)))),
-        };
-        let ((host, port), standbys) = addresses.split_first().ok_or("the source has no host")?;
+        let (first, standbys) = self.login.at_each(self.host, self.port, self.hosts)?;
         let endpoint = DatabaseSpec {
             ignores_binlog: self.binlog == Some(false),
-            ..self.login.at(host.clone(), *port)
+            ..first
         };
-        Ok((endpoint, standbys.to_vec()))
+        Ok((endpoint, standbys))
     }
 }
 
@@ -203,7 +225,7 @@ impl TryFrom<SourceTable> for SourceSpec {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct TargetServer {
+struct SinkServers {
     /// The kind of target.
     #[serde(default)]
     kind: MysqlKind,
@@ -212,28 +234,38 @@ pub(super) struct TargetServer {
     /// server. If that server has none, a job that has already committed transactions fails with PEER1324.
     #[schemars(length(min = 1), example = &"db9.example")]
     #[schemars(extend("x-format" = TextFormat::Host, "x-see" = "../guides/database-groups.md"))]
-    host: String,
-    /// The port of `host`. Not allowed with a group. To change the port, stop the job first.
+    host: Option<String>,
+    /// The port of `host`. Not allowed with `hosts` or a group. To change the port, stop the job first.
     #[schemars(range(min = 1), example = 3307, extend("default" = MYSQL_PORT, "x-explicit" = true))]
     port: Option<u16>,
+    /// The servers of a group or a Galera cluster, or a primary and its replicas, in place of `host` and `port`. The job writes to the
+    /// primary, and follows a failover. To change the list, stop the job first.
+    #[schemars(length(min = 1, max = SERVERS_MAX))]
+    #[schemars(extend("examples" = [["db8:3306", "db9:3306"]]))]
+    #[schemars(extend("uniqueItems" = true))]
+    #[schemars(extend("x-format" = TextFormat::Address))]
+    #[schemars(extend("x-see" = "../guides/several-servers.md"))]
+    #[schemars(extend("x-type" = "array of 1 to 9 `HOST:PORT`"))]
+    hosts: Option<Vec<String>>,
     #[serde(flatten)]
     login: MysqlLogin,
 }
 
-impl From<DatabaseSpec> for TargetServer {
-    fn from(database: DatabaseSpec) -> Self {
+impl SinkServers {
+    fn new(sink: &MysqlSink) -> Self {
+        let endpoint = &sink.endpoint;
+        let has_one_host = sink.standbys.is_empty();
         Self {
             kind: MysqlKind::Mysql,
-            port: port_key(&database),
-            login: MysqlLogin::new(&database),
-            host: database.host,
+            host: has_one_host.then(|| endpoint.host.clone()),
+            port: port_key(endpoint).filter(|_| has_one_host),
+            hosts: (!has_one_host).then(|| format_addresses(endpoint, &sink.standbys)),
+            login: MysqlLogin::new(endpoint),
         }
     }
-}
 
-impl From<TargetServer> for DatabaseSpec {
-    fn from(server: TargetServer) -> Self {
-        server.login.at(server.host, server.port.unwrap_or(MYSQL_PORT))
+    fn into_servers(self) -> Result<(DatabaseSpec, Vec<HostAndPort>), &'static str> {
+        self.login.at_each(self.host, self.port, self.hosts)
     }
 }
 
@@ -316,10 +348,13 @@ pub(super) enum SinkTable {
     Kafka(Box<KafkaSinkTable>),
 }
 
-/// The MySQL or MariaDB server that the job writes to.
+/// The MySQL or MariaDB server that the job writes to. Either `host` or `hosts` is required.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "mysql-sink", title = "`[sink]` for MySQL")]
+#[schemars(extend("allOf" = [{ "oneOf": [{ "required": ["host"] }, { "required": ["hosts"] }] }]))]
 pub(super) struct MysqlSinkTable {
+    #[serde(flatten)]
+    servers: SinkServers,
     #[serde(flatten)]
     settings: MysqlSink,
     #[serde(flatten)]
@@ -355,7 +390,11 @@ impl From<SinkTaskSpec> for SinkTable {
             preferences: sink.preferences,
         };
         match sink.kind {
-            SinkSpec::Mysql(settings) => Self::Mysql(Box::new(MysqlSinkTable { settings, placement })),
+            SinkSpec::Mysql(settings) => Self::Mysql(Box::new(MysqlSinkTable {
+                servers: SinkServers::new(&settings),
+                settings,
+                placement,
+            })),
             SinkSpec::Kafka(settings) => Self::Kafka(Box::new(KafkaSinkTable {
                 brokers: KafkaBrokers::new(&settings),
                 settings: *settings,
@@ -370,7 +409,15 @@ impl TryFrom<SinkTable> for SinkTaskSpec {
 
     fn try_from(table: SinkTable) -> Result<Self, Self::Error> {
         let (kind, placement) = match table {
-            SinkTable::Mysql(table) => (SinkSpec::Mysql(table.settings), table.placement),
+            SinkTable::Mysql(table) => {
+                let (endpoint, standbys) = table.servers.into_servers()?;
+                let sink = MysqlSink {
+                    endpoint,
+                    standbys,
+                    ..table.settings
+                };
+                (SinkSpec::Mysql(sink), table.placement)
+            }
             SinkTable::Kafka(table) => {
                 let sink = table.brokers.add_to(table.settings)?;
                 (SinkSpec::Kafka(Box::new(sink)), table.placement)

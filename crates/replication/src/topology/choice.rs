@@ -1,0 +1,194 @@
+//! Chooses the server that a job reads or writes.
+
+use std::cmp::Reverse;
+
+use itertools::Itertools;
+
+use crate::cutover::WriteMode;
+use crate::diagnostic::Diagnostic;
+use crate::diagnostic::redactable::Redactable;
+use crate::ids::{Epoch, JobName};
+use crate::topology::probe::{Channel, Membership, ServerProbe, ServerRole};
+use crate::topology::refusal;
+
+/// One round of probes of the servers that a job names for one side.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteProbes {
+    /// The servers that answered, in the order of `hosts`.
+    pub answered: Vec<ServerProbe>,
+    /// Whether the job names several servers.
+    pub is_list: bool,
+    /// Why a server that is running could not be asked, such as a refused login.
+    pub refusal: Option<Redactable>,
+}
+
+impl From<ServerProbe> for SiteProbes {
+    fn from(only: ServerProbe) -> Self {
+        Self {
+            answered: vec![only],
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Read,
+    /// Any change of the server: rows, the meta schema, accounts or `read_only`.
+    Write {
+        job: JobName,
+        meta_schema: String,
+        last: Option<LastFence>,
+    },
+}
+
+/// The job's last fence, as the job table records it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastFence {
+    pub server_uuid: String,
+    pub epoch: Epoch,
+}
+
+impl Purpose {
+    pub fn write(job: &JobName, meta_schema: &str) -> Self {
+        Self::Write {
+            job: job.clone(),
+            meta_schema: meta_schema.to_owned(),
+            last: None,
+        }
+    }
+}
+
+/// Returns the server to use.
+///
+/// # Errors
+/// No server has the required role, or several claim it.
+pub fn choose<'a>(site: &'a SiteProbes, purpose: &Purpose) -> Result<&'a ServerProbe, Diagnostic> {
+    if let Some(member) = site.answered.iter().find(|server| server.role() == ServerRole::MultiPrimary) {
+        return Err(refusal::multi_primary(member));
+    }
+    match purpose {
+        Purpose::Read => choose_source(site),
+        Purpose::Write { job, meta_schema, last } => choose_target(site, job, meta_schema, last.as_ref()),
+    }
+}
+
+fn choose_source(site: &SiteProbes) -> Result<&ServerProbe, Diagnostic> {
+    let online = site.answered.iter().filter(|server| server.role() != ServerRole::Offline);
+    let best = online.min_by_key(|server| Reverse((source_rank(site, server), server.executed.count())));
+    let best = best.ok_or_else(|| refusal::no_source(site))?;
+    // The server with more transactions is not the safer one, because an old primary can return with some that no other server has.
+    let is_rival = |other: &&ServerProbe| other.server_uuid != best.server_uuid && takes_writes(site, other);
+    if let Some(rival) = site.answered.iter().find(is_rival) {
+        return Err(refusal::two_sources(best, rival));
+    }
+    match &site.refusal {
+        // That server may be the primary, whose writes the job would miss while it looks up to date.
+        Some(reason) if !takes_writes(site, best) => Err(refusal::unasked(best, reason)),
+        _ => Ok(best),
+    }
+}
+
+/// Whether the site's applications may be writing to this server.
+fn takes_writes(site: &SiteProbes, server: &ServerProbe) -> bool {
+    let is_upstream = |other: &ServerProbe| other.accepts_writes() && server.follows(other) && !other.follows(server);
+    match server.role() {
+        ServerRole::Primary => true,
+        ServerRole::Standalone | ServerRole::GaleraNode | ServerRole::Unknown => server.accepts_writes(),
+        ServerRole::Replica => server.accepts_writes() && !site.answered.iter().any(is_upstream),
+        ServerRole::Secondary | ServerRole::MultiPrimary | ServerRole::Offline => false,
+    }
+}
+
+/// Prefers the server that takes writes, and in a read-only site the one that the others replicate from.
+fn source_rank(site: &SiteProbes, server: &ServerProbe) -> (bool, bool) {
+    let is_followed = site.answered.iter().any(|other| other.follows(server));
+    (
+        takes_writes(site, server),
+        is_followed && server.role() == ServerRole::Standalone,
+    )
+}
+
+/// Whether a job should stop reading `current`. `earlier_choice` is the chosen server as the previous round found it. Comparing with
+/// that prevents flapping between replicas that keep overtaking each other.
+pub fn is_superseded(
+    site: &SiteProbes,
+    current: &ServerProbe,
+    chosen: &ServerProbe,
+    earlier_choice: Option<&ServerProbe>,
+) -> bool {
+    let is_behind = earlier_choice.is_some_and(|earlier| current.executed.count() < earlier.executed.count());
+    current.server_uuid != chosen.server_uuid
+        && (current.role() == ServerRole::Offline || source_rank(site, current) < source_rank(site, chosen) || is_behind)
+}
+
+fn choose_target<'a>(
+    site: &'a SiteProbes,
+    job: &JobName,
+    meta_schema: &str,
+    last: Option<&LastFence>,
+) -> Result<&'a ServerProbe, Diagnostic> {
+    // A server without the job's row, such as one that is being rebuilt, cannot have taken over from one that has it.
+    let has_begun = site.answered.iter().any(|server| server.fences.contains_key(job));
+    let heads = site
+        .answered
+        .iter()
+        .filter(|server| is_head(site, server, job) && (server.fences.contains_key(job) || !has_begun))
+        .unique_by(|server| &server.server_uuid);
+    let (former, mut heads): (Vec<_>, Vec<_>) = heads.partition(|server| is_former_primary(site, server, job, last));
+    heads.sort_by_key(|server| (server.mode, server.own_fence(job).is_none()));
+    let Some((best, others)) = heads.split_first() else {
+        return Err(match former.first() {
+            Some(former) => refusal::former_primary(former, job, meta_schema),
+            None => refusal::no_target(site),
+        });
+    };
+    let is_rival = |other: &&&ServerProbe| {
+        // The primary of a standby site is always read-only, so that does not show that it was demoted.
+        let is_standby = other.mode == WriteMode::ReadOnly && other.own_fence(job).is_some_and(|fence| fence.is_standby);
+        !best.is_galera_peer_of(other) && (other.mode == best.mode || other.role() == ServerRole::Primary || is_standby)
+    };
+    if let Some(rival) = others.iter().find(is_rival) {
+        return Err(refusal::two_targets(best, rival));
+    }
+    let was_writable = best.own_fence(job).is_some_and(|fence| !fence.is_standby);
+    if let Some(reason) = site.refusal.as_ref().filter(|_| was_writable && !takes_writes(site, best)) {
+        return Err(refusal::unasked(best, reason));
+    }
+    // The relay log may hold commits of the job, which the job would otherwise apply a second time.
+    let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
+    if is_new && best.channels.iter().any(|channel| channel.has_backlog) {
+        return Err(refusal::backlog(best));
+    }
+    Ok(best)
+}
+
+/// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.
+fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
+    let is_harmless = |channel: &Channel| {
+        let source = site.answered.iter().find(|other| other.server_id == channel.source_id);
+        match source.filter(|_| channel.is_connected) {
+            Some(source) => source.follows(server),
+            // A replica that has lost its primary has not been promoted yet, even if it was never made read-only.
+            None => !channel.is_started || server.own_fence(job).is_some(),
+        }
+    };
+    match server.role() {
+        ServerRole::Standalone | ServerRole::Primary | ServerRole::GaleraNode => true,
+        // It was promoted and has kept its channel, or it is the active one of a pair that replicate from each other.
+        ServerRole::Replica => server.accepts_writes() && (!site.is_list || server.channels.iter().all(is_harmless)),
+        ServerRole::Unknown if server.is_in_group() && server.mode == WriteMode::SuperReadOnly => false,
+        ServerRole::Unknown => server.accepts_writes() || !site.is_list,
+        ServerRole::Secondary | ServerRole::MultiPrimary | ServerRole::Offline => false,
+    }
+}
+
+/// Whether the job has written to this server, and later to another one from which this server has not replicated.
+pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, job: &JobName, last: Option<&LastFence>) -> bool {
+    let Some(own) = server.own_fence(job).filter(|_| server.membership == Membership::None) else {
+        return false;
+    };
+    let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(job));
+    recorded.any(|fence| fence.server_uuid != own.server_uuid && fence.epoch > own.epoch)
+        || last.is_some_and(|last| last.server_uuid != own.server_uuid && last.epoch >= own.epoch)
+}

@@ -1,0 +1,15 @@
+//! The roles of a site's servers, and which of them a job uses (docs/algorithms/topology.md).
+//!
+//! `peer_mysql::topology` asks each server for a [`ServerProbe`]. [`choose`] is the only code that decides from these probes which
+//! server is read, written to or unlocked.
+
+mod choice;
+mod probe;
+mod refusal;
+#[cfg(test)]
+mod tests;
+mod warning;
+
+pub use choice::{LastFence, Purpose, SiteProbes, choose, is_superseded};
+pub use probe::{Channel, FenceServer, GroupMember, Membership, ServerProbe, ServerRole};
+pub use warning::{lost_commits, source_warning, target_warnings};

@@ -1,0 +1,139 @@
+//! Says why no server was chosen. No advice here makes a secondary or a replica writable.
+
+use itertools::Itertools;
+use peer_schema::quote;
+
+use crate::diagnostic::redactable::Redactable;
+use crate::diagnostic::{Action, Diagnostic, ErrorCode};
+use crate::ids::JobName;
+use crate::redactable;
+use crate::topology::choice::SiteProbes;
+use crate::topology::probe::{ServerProbe, ServerRole};
+
+pub(super) fn of_server(
+    code: ErrorCode,
+    server: &ServerProbe,
+    sentence: impl Into<Redactable>,
+    fix: impl Into<Action>,
+) -> Diagnostic {
+    Diagnostic::stating(code, format!("database {}", server.address), sentence, fix).with_server(&server.address)
+}
+
+/// Returns the statement that changes one value in a job's row of `fence_server`.
+pub(super) fn amend_fence(job: &JobName, meta_schema: &str, assignment: &str) -> String {
+    let table = quote::qualified(meta_schema, "fence_server");
+    format!("UPDATE {table} SET {assignment} WHERE job = {}", quote::text(&job.0))
+}
+
+fn describe(server: &ServerProbe) -> String {
+    let ServerProbe { address, channels, .. } = server;
+    match (server.role(), server.live_upstream()) {
+        (ServerRole::Replica, _) => format!(
+            "{address} is a replica of {}",
+            channels.iter().map(|channel| &channel.source).join(" and ")
+        ),
+        (ServerRole::Secondary, Some(primary)) => format!("{address} is a secondary, whose primary is {primary}"),
+        (ServerRole::Standalone, _) => format!("{address} lacks the job's progress"),
+        (role, _) => format!("{address} is {role}"),
+    }
+}
+
+fn no_primary(site: &SiteProbes, fix: Action) -> Diagnostic {
+    let found = site.answered.iter().map(describe).join(", ");
+    match (&site.answered[..], &site.refusal) {
+        ([only], _) if !site.is_list => of_server(ErrorCode::NoPrimary, only, found, fix),
+        (_, Some(reason)) => {
+            let sentence = redactable!("no primary: {found}, and {}", reason);
+            Diagnostic::stating(ErrorCode::NoPrimary, "hosts", sentence, MAKE_VALID)
+        }
+        (_, None) => Diagnostic::stating(
+            ErrorCode::NoPrimary,
+            "hosts",
+            format!("no primary among the servers that answer: {found}"),
+            fix,
+        ),
+    }
+}
+
+const MAKE_VALID: &str =
+    "make sure that the job's account and secret are valid for every server in `hosts`; `peer check` shows what is missing";
+
+pub(super) fn no_source(site: &SiteProbes) -> Diagnostic {
+    no_primary(site, "bring the member back into its group".into())
+}
+
+pub(super) fn no_target(site: &SiteProbes) -> Diagnostic {
+    let has_role = |role| site.answered.iter().any(|server| server.role() == role);
+    let unknown = site.answered.iter().filter(|server| server.role() == ServerRole::Unknown);
+    let fix = if let Some(grant) = unknown.filter_map(|server| server.missing_grant.clone()).next() {
+        Action::sql(grant).note("Run this on the primary.")
+    } else if has_role(ServerRole::Replica) {
+        "if a replica has been promoted, run STOP REPLICA and RESET REPLICA ALL on it".into()
+    } else {
+        "if no election is in progress, bring the members back into their group".into()
+    };
+    no_primary(site, fix)
+}
+
+pub(super) fn multi_primary(member: &ServerProbe) -> Diagnostic {
+    let fix =
+        Action::sql("SELECT group_replication_switch_to_single_primary_mode()").note("Run this on any member of the group.");
+    of_server(ErrorCode::MultiPrimaryGroup, member, describe(member), fix)
+}
+
+/// Lists the transactions that only one of the two servers has.
+fn differences(one: &ServerProbe, other: &ServerProbe) -> String {
+    let only = |(here, there): (&ServerProbe, &ServerProbe)| {
+        let own = here.executed.subtract(&there.executed);
+        (!own.is_empty()).then(|| format!("; only {} has {own}", here.address))
+    };
+    [(one, other), (other, one)].into_iter().filter_map(only).collect()
+}
+
+pub(super) fn two_sources(one: &ServerProbe, other: &ServerProbe) -> Diagnostic {
+    let sentence = format!(
+        "both {} and {} accept writes{}",
+        one.address,
+        other.address,
+        differences(one, other)
+    );
+    let fix = if one.is_galera_peer_of(other) {
+        Action::edit_job("name one node of the Galera cluster as the source")
+    } else {
+        "run SET GLOBAL read_only = ON on the server that is not the primary".into()
+    };
+    Diagnostic::stating(ErrorCode::SourceFailover, "hosts", sentence, fix)
+}
+
+pub(super) fn two_targets(one: &ServerProbe, other: &ServerProbe) -> Diagnostic {
+    let sentence = format!(
+        "both {} and {} could be the primary{}",
+        one.address,
+        other.address,
+        differences(one, other)
+    );
+    let fix = "make the server that is not the primary a replica of the other, or shut it down";
+    Diagnostic::stating(ErrorCode::SeveralPrimaries, "hosts", sentence, fix)
+}
+
+pub(super) fn unasked(best: &ServerProbe, reason: &Redactable) -> Diagnostic {
+    let sentence = redactable!("{} is read-only, and {}", Redactable::from(&best.address), reason);
+    Diagnostic::stating(ErrorCode::SourceFailover, "hosts", sentence, MAKE_VALID)
+}
+
+pub(super) fn former_primary(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Diagnostic {
+    let sentence = format!(
+        "{} is a former primary: the job has since written to another server, from which this one has not replicated",
+        server.address
+    );
+    let fix = Action::manual(format!("only if {} is to be the primary again", server.address))
+        .then(Action::sql(amend_fence(job, meta_schema, "server_uuid = ''")))
+        .note("Otherwise bring back the newer primary.");
+    of_server(ErrorCode::NoPrimary, server, sentence, fix)
+}
+
+pub(super) fn backlog(server: &ServerProbe) -> Diagnostic {
+    let sentence = format!("{} is still applying its relay log", server.address);
+    let fix = Action::nothing("The job continues when that is done, or after STOP REPLICA.");
+    of_server(ErrorCode::NoPrimary, server, sentence, fix)
+}

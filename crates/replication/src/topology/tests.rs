@@ -1,0 +1,306 @@
+use super::*;
+use crate::cutover::WriteMode::{self, Open, ReadOnly, SuperReadOnly};
+use crate::diagnostic::ErrorCode::{self, MultiPrimaryGroup, NoPrimary, SeveralPrimaries, SourceFailover};
+use crate::ids::{Epoch, JobName};
+use crate::stream::TransactionSet;
+
+fn job() -> JobName {
+    JobName("shop".into())
+}
+
+fn server(id: u32, mode: WriteMode) -> ServerProbe {
+    ServerProbe {
+        address: format!("db{id}"),
+        server_uuid: format!("uuid{id}"),
+        server_id: id,
+        mode,
+        ..ServerProbe::default()
+    }
+}
+
+fn replica(id: u32, mode: WriteMode, source_id: u32) -> ServerProbe {
+    with_channel(server(id, mode), source_id, |_| {})
+}
+
+fn with_channel(mut server: ServerProbe, source_id: u32, edit: fn(&mut Channel)) -> ServerProbe {
+    let mut channel = Channel {
+        source: format!("db{source_id}"),
+        source_id,
+        is_started: true,
+        is_connected: true,
+        has_backlog: false,
+    };
+    edit(&mut channel);
+    server.channels.push(channel);
+    server
+}
+
+fn stopped(channel: &mut Channel) {
+    (channel.is_started, channel.is_connected) = (false, false);
+}
+
+/// The member `id` of a group whose first member is the primary, as it sees the states of all members.
+fn member(id: u32, mode: WriteMode, states: &[&str]) -> ServerProbe {
+    let member = |(number, state): (u32, &&str)| GroupMember {
+        server_uuid: format!("uuid{number}"),
+        address: format!("db{number}"),
+        state: (*state).to_owned(),
+        is_primary: number == 1,
+    };
+    ServerProbe {
+        membership: Membership::Group {
+            is_single_primary: true,
+            members: (1..).zip(states).map(member).collect(),
+        },
+        ..server(id, mode)
+    }
+}
+
+fn galera(id: u32, is_synchronized: bool) -> ServerProbe {
+    ServerProbe {
+        membership: Membership::Galera {
+            cluster: "c".into(),
+            is_synchronized,
+            nodes: Vec::new(),
+        },
+        ..server(id, Open)
+    }
+}
+
+fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> ServerProbe {
+    let fence = FenceServer {
+        server_uuid: format!("uuid{on}"),
+        epoch: Epoch(epoch),
+        is_standby,
+    };
+    server.fences.insert(job(), fence);
+    server
+}
+
+fn executed(mut server: ServerProbe, last: u64) -> ServerProbe {
+    server.executed = TransactionSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).expect("a set");
+    server
+}
+
+fn denied(mut server: ServerProbe) -> ServerProbe {
+    server.missing_grant = Some("GRANT".into());
+    server
+}
+
+fn list<const N: usize>(servers: [ServerProbe; N]) -> SiteProbes {
+    SiteProbes {
+        answered: servers.into(),
+        is_list: true,
+        refusal: None,
+    }
+}
+
+fn chosen(site: &SiteProbes, purpose: &Purpose) -> Result<u32, ErrorCode> {
+    choose(site, purpose)
+        .map(|server| server.server_id)
+        .map_err(|fault| fault.code)
+}
+
+fn read(site: impl Into<SiteProbes>) -> Result<u32, ErrorCode> {
+    chosen(&site.into(), &Purpose::Read)
+}
+
+fn write(site: impl Into<SiteProbes>) -> Result<u32, ErrorCode> {
+    chosen(&site.into(), &Purpose::write(&job(), "peer_meta"))
+}
+
+const ONLINE: [&str; 3] = ["ONLINE"; 3];
+
+#[test]
+fn group_is_used_through_its_primary_even_if_every_member_is_read_only() {
+    let site = list([member(2, SuperReadOnly, &ONLINE), member(1, ReadOnly, &ONLINE)]);
+    assert_eq!((read(site.clone()), write(site)), (Ok(1), Ok(1)));
+}
+
+#[test]
+fn secondary_is_read_but_never_written_even_if_it_was_unlocked() {
+    assert_eq!(
+        (read(member(2, Open, &ONLINE)), write(member(2, Open, &ONLINE))),
+        (Ok(2), Err(NoPrimary))
+    );
+}
+
+#[test]
+fn member_outside_the_majority_is_not_used() {
+    for states in [
+        &["OFFLINE"][..],
+        &["ERROR"],
+        &["RECOVERING", "ONLINE"],
+        &["ONLINE", "UNREACHABLE"],
+        &[],
+    ] {
+        assert_eq!(read(member(1, Open, states)), Err(NoPrimary), "{states:?}");
+        assert_eq!(write(member(1, Open, states)), Err(NoPrimary), "{states:?}");
+    }
+    assert_eq!(write(member(1, Open, &["ONLINE", "ONLINE", "UNREACHABLE"])), Ok(1));
+}
+
+#[test]
+fn multi_primary_group_is_refused() {
+    let mut server = member(1, Open, &ONLINE);
+    if let Membership::Group { is_single_primary, .. } = &mut server.membership {
+        *is_single_primary = false;
+    }
+    assert_eq!(
+        (read(server.clone()), write(server)),
+        (Err(MultiPrimaryGroup), Err(MultiPrimaryGroup))
+    );
+}
+
+#[test]
+fn source_is_the_writable_server_or_else_the_most_advanced() {
+    assert_eq!(
+        read(list([executed(server(1, ReadOnly), 9), executed(server(2, Open), 5)])),
+        Ok(2)
+    );
+    assert_eq!(
+        read(list([
+            executed(replica(1, ReadOnly, 3), 5),
+            executed(replica(2, ReadOnly, 3), 9)
+        ])),
+        Ok(2)
+    );
+    assert_eq!(read(list([server(1, ReadOnly), replica(2, Open, 1)])), Ok(2));
+    assert_eq!(read(list([replica(2, Open, 1), server(1, Open)])), Ok(1));
+    assert_eq!(read(list([server(1, Open), server(2, Open)])), Err(SourceFailover));
+    assert_eq!(read(list([replica(1, Open, 2), replica(2, Open, 1)])), Err(SourceFailover));
+}
+
+#[test]
+fn read_only_source_site_is_read_where_its_replicas_read() {
+    let returned = executed(server(1, ReadOnly), 9);
+    assert_eq!(read(list([returned, server(2, ReadOnly), replica(3, ReadOnly, 2)])), Ok(2));
+}
+
+#[test]
+fn replica_is_not_read_while_another_server_refuses_the_login() {
+    let site = |server| SiteProbes {
+        refusal: Some("denied".into()),
+        ..list([server])
+    };
+    assert_eq!(read(site(replica(2, ReadOnly, 1))), Err(SourceFailover));
+    assert_eq!(read(site(server(2, Open))), Ok(2));
+    assert_eq!(write(site(fenced(server(1, ReadOnly), 1, 1, false))), Err(SourceFailover));
+    assert_eq!(write(site(fenced(server(1, ReadOnly), 1, 1, true))), Ok(1));
+}
+
+#[test]
+fn job_leaves_a_replica_only_once_it_is_behind_an_earlier_round() {
+    let site = list([executed(replica(1, ReadOnly, 3), 5), executed(replica(2, ReadOnly, 3), 6)]);
+    let [current, other] = &site.answered[..] else {
+        panic!("two servers")
+    };
+    assert!(!is_superseded(&site, current, other, Some(&executed(other.clone(), 5))));
+    assert!(is_superseded(&site, current, other, Some(other)));
+    let site = list([executed(server(1, ReadOnly), 9), server(2, Open)]);
+    assert!(is_superseded(&site, &site.answered[0], &site.answered[1], None));
+}
+
+#[test]
+fn read_only_replica_is_never_written_even_if_its_channel_is_stopped() {
+    assert_eq!(write(replica(1, ReadOnly, 2)), Err(NoPrimary));
+    assert_eq!(write(with_channel(server(1, ReadOnly), 2, stopped)), Err(NoPrimary));
+    assert_eq!(write(with_channel(member(1, ReadOnly, &ONLINE), 9, |_| {})), Err(NoPrimary));
+    assert_eq!(write(list([replica(1, ReadOnly, 2), server(2, ReadOnly)])), Ok(2));
+}
+
+#[test]
+fn writable_replica_is_written_only_if_it_heads_its_site() {
+    assert_eq!(write(replica(1, Open, 9)), Ok(1));
+    assert_eq!(write(list([replica(2, Open, 1), server(1, ReadOnly)])), Ok(1));
+    assert_eq!(write(list([replica(1, ReadOnly, 2), replica(2, Open, 1)])), Ok(2));
+    let orphan = with_channel(server(2, Open), 1, |channel| channel.is_connected = false);
+    assert_eq!(write(list([orphan])), Err(NoPrimary));
+    assert_eq!(write(list([with_channel(server(2, Open), 1, stopped)])), Ok(2));
+}
+
+#[test]
+fn promoted_replica_is_written_only_after_its_relay_log() {
+    let mut promoted = fenced(with_channel(server(2, Open), 1, stopped), 1, 1, false);
+    promoted.channels[0].has_backlog = true;
+    assert_eq!(write(promoted.clone()), Err(NoPrimary));
+    assert_eq!(write(fenced(promoted, 2, 2, false)), Ok(2));
+}
+
+#[test]
+fn two_detached_servers_need_evidence() {
+    let pair = |old, new, is_standby| {
+        list([
+            fenced(server(1, old), 1, 4, is_standby),
+            fenced(server(2, new), 1, 3, is_standby),
+        ])
+    };
+    assert_eq!(write(pair(ReadOnly, Open, false)), Ok(2));
+    assert_eq!(write(pair(SuperReadOnly, ReadOnly, true)), Ok(2));
+    assert_eq!(write(pair(Open, ReadOnly, false)), Ok(1));
+    assert_eq!(write(pair(Open, Open, false)), Err(SeveralPrimaries));
+    assert_eq!(write(pair(ReadOnly, ReadOnly, true)), Err(SeveralPrimaries));
+    assert_eq!(write(pair(ReadOnly, Open, true)), Err(SeveralPrimaries));
+    assert_eq!(write(list([fenced(server(1, ReadOnly), 1, 4, true), server(2, Open)])), Ok(1));
+}
+
+#[test]
+fn former_primary_is_not_written_even_if_it_returns_writable() {
+    let former = executed(fenced(server(1, Open), 1, 4, true), 9);
+    let primary = executed(fenced(server(2, ReadOnly), 2, 5, true), 7);
+    let site = list([former.clone(), primary.clone()]);
+    assert_eq!(write(site.clone()), Ok(2));
+    let warnings = target_warnings(&primary, &site, &job(), "peer_meta");
+    assert!(warnings[0].found.contains("db1 has transactions that db2 lacks") && warnings[0].found.ends_with(":8-9"));
+    assert_eq!(
+        write(list([former.clone(), fenced(replica(3, ReadOnly, 2), 2, 5, true)])),
+        Err(NoPrimary)
+    );
+
+    let after = |server: u32, epoch| Purpose::Write {
+        job: job(),
+        meta_schema: "peer_meta".into(),
+        last: Some(LastFence {
+            server_uuid: format!("uuid{server}"),
+            epoch: Epoch(epoch),
+        }),
+    };
+    let alone = former.into();
+    assert_eq!(chosen(&alone, &after(2, 5)), Err(NoPrimary));
+    assert_eq!((chosen(&alone, &after(1, 5)), chosen(&alone, &after(2, 3))), (Ok(1), Ok(1)));
+}
+
+#[test]
+fn galera_is_written_through_the_node_that_has_the_fence() {
+    assert_eq!(write(list([galera(1, true), galera(2, true)])), Ok(1));
+    let site = |is_synchronized| list([galera(1, true), galera(2, is_synchronized)].map(|node| fenced(node, 2, 1, false)));
+    assert_eq!((write(site(true)), write(site(false))), (Ok(2), Ok(1)));
+}
+
+#[test]
+fn account_without_the_grant_keeps_its_only_server_and_is_told() {
+    let server = denied(server(1, ReadOnly));
+    assert_eq!(
+        (write(server.clone()), write(list([server.clone()]))),
+        (Ok(1), Err(NoPrimary))
+    );
+    let warnings = target_warnings(&server, &SiteProbes::default(), &job(), "peer_meta");
+    assert_eq!(warnings[0].code, ErrorCode::RoleUnknown);
+    assert_eq!(write(denied(member(2, SuperReadOnly, &[]))), Err(NoPrimary));
+    assert_eq!(read(denied(member(2, SuperReadOnly, &[]))), Ok(2));
+}
+
+#[test]
+fn writable_standby_is_reported() {
+    let codes = |mode, is_standby| {
+        let warnings = target_warnings(
+            &fenced(server(1, mode), 1, 1, is_standby),
+            &SiteProbes::default(),
+            &job(),
+            "m",
+        );
+        warnings.iter().map(|warning| warning.code).collect::<Vec<_>>()
+    };
+    assert_eq!(codes(Open, true), [ErrorCode::StandbyOpened]);
+    assert!(codes(ReadOnly, true).is_empty() && codes(Open, false).is_empty());
+}

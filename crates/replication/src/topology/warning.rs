@@ -1,0 +1,97 @@
+//! What an operator must know about a site although the job keeps running.
+
+use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use crate::ids::{JobName, Seq};
+use crate::stream::TransactionSet;
+use crate::topology::choice::{SiteProbes, is_former_primary};
+use crate::topology::probe::{ServerProbe, ServerRole};
+use crate::topology::refusal::{amend_fence, of_server};
+
+const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
+
+/// Returns the warnings about the server that a job writes to, most urgent first. `site` is empty if the job names one server.
+pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, meta_schema: &str) -> Vec<Diagnostic> {
+    let mut warnings = Vec::new();
+    if current.accepts_writes() && current.fences.get(job).is_some_and(|fence| fence.is_standby) {
+        let sentence = format!(
+            "the standby was read-only, but {} accepts writes from applications, as after an election or a restart",
+            current.address
+        );
+        let fix = Action::sql("SET GLOBAL read_only = ON")
+            .on(Side::Target)
+            .then(Action::job_command("verify", &[]))
+            .note(format!(
+                "To keep it writable, run {} instead.",
+                amend_fence(job, meta_schema, "is_standby = 0")
+            ));
+        warnings.push(of_server(ErrorCode::StandbyOpened, current, sentence, fix));
+    }
+    let primary = site.answered.iter().find(|server| server.server_uuid == current.server_uuid);
+    let former = site
+        .answered
+        .iter()
+        .filter(|server| is_former_primary(site, server, job, None));
+    warnings.extend(former.filter_map(|server| stranded(server, primary?)));
+    warnings.extend(unknown_role(current, Side::Target));
+    warnings
+}
+
+fn stranded(former: &ServerProbe, primary: &ServerProbe) -> Option<Diagnostic> {
+    let own = former.executed.subtract(&primary.executed);
+    let (finding, fix) = if former.role() != ServerRole::Standalone {
+        return None;
+    } else if !own.is_empty() {
+        (format!("has transactions that {} lacks: {own}", primary.address), REBUILD)
+    } else if former.accepts_writes() {
+        (
+            "accepts writes".to_owned(),
+            "make the former primary a read-only replica of the new one",
+        )
+    } else {
+        return None;
+    };
+    let sentence = format!("the former primary {} {finding}", former.address);
+    Some(of_server(ErrorCode::FormerPrimary, former, sentence, fix))
+}
+
+/// Reports the commits of a job that reached only the server `former_uuid`, if there are any. Each pair is the number of a server's
+/// last commit, and the source's transactions that it had then.
+pub fn lost_commits(former_uuid: &str, former: (Seq, &TransactionSet), primary: (Seq, &TransactionSet)) -> Option<Diagnostic> {
+    let count = former.0.0.checked_sub(primary.0.0).filter(|count| *count > 0)?;
+    let mut sentence = format!("{count} of the job's commits reached only the former primary, server {former_uuid}");
+    let repeated = former.1.subtract(primary.1);
+    if !repeated.is_empty() {
+        sentence += &format!("; the new primary is sent {} again", repeated.describe());
+    }
+    let fix = Action::manual(REBUILD).then(Action::job_command("restart", &[]));
+    Some(Diagnostic::stating(ErrorCode::FormerPrimary, "target", sentence, fix))
+}
+
+/// Returns a warning about the server that a job reads.
+pub fn source_warning(current: &ServerProbe) -> Option<Diagnostic> {
+    if current.role() == ServerRole::Replica && !current.accepts_writes() && current.live_upstream().is_none() {
+        let sentence = format!(
+            "the source {} is a replica that is not connected to its primary",
+            current.address
+        );
+        let fix = "repair its replication, or run RESET REPLICA ALL on it if it has been promoted";
+        return Some(of_server(ErrorCode::SourceReplicaStopped, current, sentence, fix));
+    }
+    unknown_role(current, Side::Source)
+}
+
+fn unknown_role(server: &ServerProbe, side: Side) -> Option<Diagnostic> {
+    // A writable server outside a group is used whatever its channels are.
+    let grant = server
+        .missing_grant
+        .clone()
+        .filter(|_| server.is_in_group() || !server.accepts_writes())?;
+    let fix = Action::sql(grant)
+        .on(side)
+        .note("If the site has several servers, run it on the primary.");
+    let sentence = format!(
+        "the job's account may not ask {} for its role, so the job could miss a failover",
+        server.address
+    );
+    Some(of_server(ErrorCode::RoleUnknown, server, sentence, fix))
+}
