@@ -26,6 +26,7 @@ mod replication;
 mod resync;
 mod security;
 mod support;
+mod topology;
 mod transforms;
 mod transport;
 mod tutorials;

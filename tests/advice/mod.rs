@@ -7,7 +7,7 @@ mod cluster;
 mod copy;
 mod job_file;
 mod kafka;
-mod page_example;
+pub mod page_example;
 pub mod printed_fix;
 mod scope;
 mod secrets;

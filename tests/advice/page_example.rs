@@ -14,24 +14,29 @@ pub(super) fn fix_of(message: &str) -> Option<&str> {
     Some(fix)
 }
 
-/// Does nothing unless the running test is named after `code`, and uses the default servers.
+/// Like `check_example`, without the names that differ from test to test.
 pub(super) fn check(cluster: &TestCluster, code: &str, message: &str) {
-    let prefix = format!("::{}_", code.to_lowercase());
-    let is_named = std::thread::current().name().is_some_and(|test| test.contains(&prefix));
-    if !is_named || std::env::var("PEER_TEST_SERVERS").is_ok_and(|series| series != "8.0 9.7") {
-        return;
-    }
     let example = message
         .replace(&cluster.schema.meta, "peer_meta")
         .replace(&cluster.schema.base, "shop")
         .replace(&cluster.schema.base.replace('_', "\\_"), "shop")
         .replace(guard::folder().to_str().unwrap(), "/var/lib/peer");
+    check_example(code, &example);
+}
+
+/// Does nothing unless the running test is named after `code`, and uses the default servers.
+pub fn check_example(code: &str, example: &str) {
+    let prefix = format!("::{}_", code.to_lowercase());
+    let is_named = std::thread::current().name().is_some_and(|test| test.contains(&prefix));
+    if !is_named || std::env::var("PEER_TEST_SERVERS").is_ok_and(|series| series != "8.0 9.7") {
+        return;
+    }
     let path = format!("docs/errors/{code}.md");
     let page = fs::read_to_string(&path).unwrap();
     let (title, body) = page.split_once("\n\n").unwrap();
     let block = body.strip_prefix("```text\n").and_then(|rest| rest.split_once("\n```\n\n"));
     let (shown, explanation) = block.unwrap_or(("", body));
-    if stable_part(shown) == stable_part(&example) {
+    if stable_part(shown) == stable_part(example) {
         return;
     }
     assert!(

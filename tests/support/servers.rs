@@ -168,7 +168,18 @@ pub fn stop(name: &str) {
     );
 }
 
-fn folder_of(name: &str) -> PathBuf {
+/// Like `start_series`, on a port that other flags must name.
+pub fn start_series_on(series: &str, name: &str, port: u16, flags: &[&str]) -> Server {
+    let mut command = Command::new(guard::script("mysql"));
+    command.args(["--server", series, "start"]).arg(folder_of(name));
+    command
+        .args(["--port", &port.to_string(), "--"])
+        .args(FRUGAL_FLAGS)
+        .args(flags);
+    run_start(command)
+}
+
+pub fn folder_of(name: &str) -> PathBuf {
     guard::folder().join(format!("mysql-{name}"))
 }
 
@@ -184,6 +195,10 @@ fn launch_with(mut command: Command, folder: &Path, flags: &[&str]) -> Server {
     if !flags.is_empty() || !folder.join("flags").exists() {
         command.arg("--").args(FRUGAL_FLAGS).args(flags);
     }
+    run_start(command)
+}
+
+fn run_start(mut command: Command) -> Server {
     let output = command.output().expect("scripts/mysql runs");
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "scripts/mysql start failed: {talk}");

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer_mysql::connector::{Connector, Database};
@@ -33,7 +34,10 @@ pub fn mysql_sink(spec: &JobSpec) -> MysqlSink {
 
 /// Returns a target whose connections are shared with no other owner, as if each owner ran on a peer of its own.
 pub fn unshared(sink: &MysqlSink) -> TargetSpec {
-    TargetServers::new(Connector::for_command()).target(sink)
+    let job = JobId::new(JobName("unshared".into()), Incarnation(1));
+    let servers = TargetServers::new(Connector::for_command());
+    let target = servers.target(sink, &job, None).now_or_never();
+    target.expect("a single server is not probed").expect("it is chosen")
 }
 
 /// A login as root, for what is no job's.

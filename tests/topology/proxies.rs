@@ -1,0 +1,202 @@
+//! Real proxies, and the TLS of real servers.
+
+use std::process::Command;
+
+use super::drill::{CHECKSUM, Drill, NEW, OLD};
+use super::site::{Kind, MARIADB, MYSQL, Site, address, await_sql, sql};
+use crate::support::servers::{self, Server};
+use crate::support::wait::until;
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
+    let modes = [
+        ["PASSTHROUGH", "AS_CLIENT"],
+        ["PREFERRED", "PREFERRED"],
+        ["PREFERRED", "AS_CLIENT"],
+        ["REQUIRED", "REQUIRED"],
+        ["REQUIRED", "DISABLED"],
+    ];
+    for (index, mode) in modes.into_iter().enumerate() {
+        let [source, target] = ["old", "new"].map(|name| {
+            let mut site = Site::start(name, Kind::Group, 1);
+            site.start_router(mode, &[]);
+            site
+        });
+        let drill = Drill::start(&format!("router{index}"), source, target);
+        sql(
+            drill.source.primary(),
+            "ALTER TABLE shop.orders ADD note TEXT; CREATE TABLE shop.later (id INT PRIMARY KEY)",
+        );
+        drill.await_flow();
+        drill.run(NEW, &["verify", "shop"]);
+
+        let [from, to] = [(&drill.source, "shop"), (&drill.target, "copied")]
+            .map(|(site, schema)| format!("mysql://root@{}/{schema}", site.hosts()));
+        drill.run(OLD, &["copy", &from, &to]);
+        assert_eq!(
+            sql(drill.target.primary(), &CHECKSUM.replace("shop.", "copied.")),
+            sql(drill.source.primary(), CHECKSUM)
+        );
+        drill.run(OLD, &["switch", "shop", "--prepare=source"]);
+        drill.run(NEW, &["switch", "shop", "--prepare=target"]);
+        drill.run(NEW, &["switch", "shop", "--yes"]);
+        drill.await_on(&drill.source, &Drill::mark(&drill.target), "1");
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer2404_router_that_shares_connections_is_refused_by_name() {
+    let mut target = Site::start("new", Kind::Group, 1);
+    let sharing = [
+        "connection_sharing = 1",
+        "[connection_pool]",
+        "max_idle_server_connections = 8",
+    ];
+    target.start_router(["PREFERRED", "PREFERRED"], &sharing);
+    let drill = Drill::new("sharing", Site::single("old", MYSQL), target);
+    drill.assert_refused(
+        NEW,
+        &["grants", "shop.toml", "--apply=target"],
+        "MySQL Router with connection_sharing",
+    );
+    assert_eq!(
+        sql(
+            drill.target.primary(),
+            "SELECT COUNT(*) FROM mysql.user WHERE user LIKE 'peer%'"
+        ),
+        "0"
+    );
+    drill.check_page(NEW, &["grants", "shop.toml", "--apply=target"], "PEER2404");
+
+    let port = drill.target.hosts().replace("127.0.0.1:", "");
+    let hosts = format!("hosts = [\"{}\"]", address(drill.target.primary()));
+    drill.edit_job(|text| text.replace(&format!("host = \"127.0.0.1\"\nport = {port}"), &hosts));
+    drill.grant();
+    drill.submit();
+    drill.await_flow();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p13_secret_gains_certificates_and_addresses_without_its_password() {
+    let mut target = Site::start("new", Kind::Replicas(MARIADB), 2);
+    target.start_haproxy();
+    let drill = Drill::start("pins", Site::single("old", MARIADB), target);
+    let (first, second) = (drill.target.members[0], drill.target.members[1]);
+    let data = drill.peers.members[NEW].data_dir().display().to_string();
+    let secret = |args: &[&str]| drill.run(NEW, &[&["secret"], args, &["--data-dir", &data]].concat());
+    drill.target.await_caught_up(second);
+    first.kill();
+    drill.target.promote(second);
+    drill.await_problem("PEER2085");
+    secret(&["trust", "shop-target", "--add"]);
+    drill.await_flow();
+
+    secret(&["allow", "shop-target", "--for", &address(second)]);
+    let listed = secret(&["list", "--json"]);
+    assert!(
+        listed.contains(&address(second)) && listed.contains(&second.certificate()),
+        "{listed}"
+    );
+    assert_eq!(
+        listed
+            .split_once("\"certificates\":[")
+            .unwrap()
+            .1
+            .split_once(']')
+            .unwrap()
+            .0
+            .split(',')
+            .count(),
+        2
+    );
+}
+
+/// Two owners on different nodes cannot kill each other's sessions, so only the fence keeps the older one from writing.
+#[test]
+#[ignore = "needs MySQL"]
+fn p4_fence_holds_across_galera_nodes() {
+    let drill = Drill::start("galera", Site::single("old", MARIADB), Site::start("new", Kind::Galera, 2));
+    drill.await_flow();
+    let own = drill.status()["sink"]["endpoint"].clone();
+    let other = *drill.target.members.iter().find(|node| own != address(**node)).unwrap();
+    let take_fence =
+        "BEGIN; UPDATE peer_meta.fence SET epoch = epoch + 1; UPDATE peer_meta.progress SET epoch = epoch + 1; COMMIT";
+    let changes = "ALTER TABLE shop.orders ADD note TEXT; INSERT INTO shop.orders (id) VALUES (1)";
+
+    // The frozen owner wakes up with the changes in its socket, and an epoch that another node has replaced.
+    let epoch = sql(other, "SELECT epoch FROM peer_meta.fence").parse::<u64>().unwrap();
+    let owner = &drill.peers.members[NEW];
+    owner.signal("STOP");
+    sql(other, take_fence);
+    sql(drill.source.primary(), changes);
+    sql(other, "CREATE TABLE peer_meta.seen (epoch INT PRIMARY KEY)");
+    sql(
+        other,
+        "CREATE TRIGGER peer_meta.watch AFTER UPDATE ON peer_meta.progress FOR EACH ROW INSERT IGNORE INTO seen VALUES (NEW.epoch)",
+    );
+    owner.signal("CONT");
+    await_sql(other, "SELECT COUNT(*) FROM shop.orders WHERE id = 1", "1");
+    let oldest_writer: u64 = sql(other, "SELECT MIN(epoch) FROM peer_meta.seen").parse().unwrap();
+    assert!(
+        oldest_writer > epoch + 1,
+        "epoch {oldest_writer} has written after the fence moved from {epoch}"
+    );
+    drill.await_equal();
+}
+
+fn restart_with_version_1_certificate(name: &str, server: Server, flags: &[&str]) {
+    servers::while_stopped(name, |data| {
+        // `openssl x509 -req` writes version 3 as of OpenSSL 3.2, unless it is told otherwise.
+        let script = "openssl req -new -key server-key.pem -subj /CN=db | openssl x509 -req -CA ca.pem -CAkey ca-key.pem -set_serial 1 \
+                      -out server-cert.pem && openssl x509 -in server-cert.pem -text | grep -q 'Version: 1' \
+                      || openssl req -x509v1 -new -config /dev/null -key server-key.pem -subj /CN=db -out server-cert.pem";
+        assert!(
+            Command::new("sh")
+                .args(["-c", script])
+                .current_dir(data)
+                .status()
+                .unwrap()
+                .success()
+        );
+    });
+    for setting in flags {
+        sql(server, &format!("SET GLOBAL {setting}; ALTER INSTANCE RELOAD TLS"));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn version_1_certificates_can_be_pinned() {
+    let drill = Drill::new("version1", Site::single("old", MYSQL), Site::single("new", MYSQL));
+    restart_with_version_1_certificate("old0", drill.source.primary(), &["tls_version = 'TLSv1.2'"]);
+    restart_with_version_1_certificate("new0", drill.target.primary(), &[]);
+    drill.grant();
+    drill.submit();
+    drill.await_flow();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_server_without_a_common_cipher_works_with_either_fix() {
+    let drill = Drill::new("cipher", Site::single("old", MARIADB), Site::single("new", MARIADB));
+    let restart = |name, cipher: &str| {
+        servers::stop(name);
+        servers::start_again(name, &["--tls-version=TLSv1.2", &format!("--ssl-cipher={cipher}")]);
+    };
+    for name in ["old0", "new0"] {
+        restart(name, "AES128-GCM-SHA256");
+    }
+    let refusal = drill.assert_refused(OLD, &["grants", "shop.toml", "--apply=source"], "ECDHE-RSA-AES128-GCM-SHA256");
+    assert!(refusal.contains("tls = \"disabled\""), "{refusal}");
+    restart("old0", "ECDHE-RSA-AES128-GCM-SHA256");
+    drill.edit_job(|text| text.replace("[sink]\n", "[sink]\ntls = \"disabled\"\n"));
+    drill.grant();
+    drill.submit();
+    drill.await_flow();
+    until("the target could take over", || {
+        drill.try_run(NEW, &["promote", "shop", "--check"]).ok()
+    });
+}
