@@ -38,7 +38,7 @@ pub(crate) async fn run_sink(args: SinkArgs, servers: TargetServers, stop: Cance
     credentials::permit(connector, &args.spec, Task::Sink)?;
     match args.spec.sink.kind.clone() {
         SinkSpec::Mysql(sink) => {
-            let target = servers.target(&sink, &args.request.job, args.last_fence.clone()).await?;
+            let target = servers.target(&sink, &args.request.job).await?;
             Box::pin(sink_task::run::<Target>(args, target, stop)).await
         }
         SinkSpec::Kafka(sink) => {
@@ -160,7 +160,7 @@ impl<'a> TargetOwnership<'a> {
             return self.inspect(job).await.ok()?;
         };
         self.permit().ok()?;
-        let target = servers.target(sink, job, None).await.ok()?;
+        let target = servers.target(sink, job).await.ok()?;
         target.ownership().inspect(job).await.ok()?
     }
 

@@ -24,7 +24,7 @@ use crate::cli::approval::Approval;
 use crate::cli::client::PeerFlags;
 use crate::cli::runtime::command_runtime;
 use crate::cli::secret::peer_store;
-use crate::cli::secret_binding::SecretBinding;
+use crate::cli::secret_binding::{self, SecretBinding};
 use crate::cli::site_login::SiteLogin;
 use crate::commands::error::CommandError;
 use crate::commands::job::grants::PrintGrants;
@@ -174,16 +174,22 @@ impl<'a> NewAccount<'a> {
                 "name a new secret in the job, or run the output of `peer grants` for the existing account",
             ));
         }
-        let site = SiteLogin::open(connector, spec, task, &servers, &options.admin).await.map_err(|mut error| {
-            let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
-            error.faults.push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
-            error
-        })?;
         let is_bound = |server: &DatabaseSpec| {
             store
                 .password(secret, &address(server), |name| std::env::var(name).ok())
                 .is_ok()
         };
+        // A job from the job table has been approved with its addresses.
+        if password.is_some() && !matches!(options.job, JobOrText::Name(_)) {
+            for server in servers.iter().filter(|server| !is_bound(server)) {
+                secret_binding::confirm_address(secret, server, &options.admin)?;
+            }
+        }
+        let site = SiteLogin::open(connector, spec, task, &servers, &options.admin).await.map_err(|mut error| {
+            let fix = "if this machine reaches only one database, use --apply=source or --apply=target; --admin-user names the administrator";
+            error.faults.push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
+            error
+        })?;
         for server in &site.servers {
             if !is_verified(&server.database, &trust, is_bound(&server.database)).await? {
                 return Err(refuse(
@@ -347,13 +353,17 @@ async fn primary_session(
             tls_certificate: None,
             ..spec.database(task).at(&host_and_port(named).ok_or_else(usage)?)
         };
-        let mut admin = options.admin.clone();
-        admin.trust_server.push(address(&server));
-        let mut primary = SiteLogin::open(connector, spec, task, &[server], &admin).await?;
-        let index = primary.primary().map_err(CommandError::failed)?;
+        let mut primary = SiteLogin::open(connector, spec, task, &[server], &options.admin).await?;
+        let index = primary.top().map_err(CommandError::failed)?;
+        let probe = &primary.servers[index].probe;
+        if let Some(other) = site.servers.iter().find(|server| !server.probe.is_fed_by(probe)) {
+            let found = format!("{} does not replicate directly from {}", other.probe.address, probe.address);
+            let fix = "name its primary; in a chain of replicas, run the output of `peer grants` on the first server";
+            return Err(CommandError::usage("--primary", &found, "", fix));
+        }
         return Ok(primary.servers.swap_remove(index).session);
     }
-    let upstream = site.servers.iter().find_map(|server| server.probe.live_upstream());
+    let upstream = site.servers.iter().find_map(|server| server.probe.upstream());
     let index = site.top().map_err(|refusal| {
         let fix = match upstream.filter(|_| task == Task::Source) {
             Some(upstream) => Action::rerun(&["--primary", upstream])

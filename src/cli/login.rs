@@ -135,16 +135,19 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
     Ok((database, session))
 }
 
-/// Extends what the user has accepted for a proxy that presented `shown` to the certificates of the other servers behind it.
-pub(super) fn remember_alternatives(address: &str, shown: &str, others: &[String]) -> io::Result<()> {
-    for file in ["known_servers", "accepted_servers"].map(KnownServers::for_user) {
-        if file.contains(address, &pin(shown)) {
-            for other in others.iter().filter(|other| !file.contains(address, &pin(other))) {
-                file.add(address, &pin(other))?;
-            }
-        }
+/// Adds the certificates of the other servers behind a proxy, if the user already knows one of them. That is not consent to log in.
+pub(super) fn remember_alternatives(address: &str, certificates: &[String]) {
+    let known = KnownServers::for_user("known_servers");
+    let pins = certificates.iter().map(|digits| pin(digits));
+    let (old, new): (Vec<String>, Vec<String>) = pins.partition(|pin| known.contains(address, pin));
+    if old.is_empty() || new.is_empty() {
+        return;
     }
-    Ok(())
+    let file = known.file.display();
+    terminal::eprint_line(&match new.iter().try_for_each(|pin| known.add(address, pin)) {
+        Ok(()) => format!("These certificates are now remembered for {address} in {file}."),
+        Err(error) => format!("These certificates cannot be remembered in {file}: {error}"),
+    });
 }
 
 fn pin(digits: &str) -> String {

@@ -4,13 +4,14 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::cli::site_login::SiteLogin;
 use peer_cluster::cutover::TargetSetting;
 use peer_mysql::connector::Connector;
+use peer_mysql::topology;
 use peer_replication::check::{GrantRequirement, JobGrants};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::secret::SecretUse;
+use peer_replication::topology::Purpose;
 use peer_schema::printable::one_line;
 
 use crate::cli::administrator::{Administrator, StepLog, job_spec, side_of};
@@ -18,6 +19,7 @@ use crate::cli::approval::Approval;
 use crate::cli::client::{Client, PeerFlags};
 use crate::cli::poll::poll;
 use crate::cli::runtime::command_runtime;
+use crate::cli::site_login::SiteLogin;
 use crate::commands::error::CommandError;
 use crate::commands::inspect::status::Status;
 use crate::commands::job::switch::{Switch, SwitchView};
@@ -105,8 +107,17 @@ async fn log_in<'a>(
 
 async fn change_settings(target: &Administrator<'_>, settings: &[TargetSetting]) -> Result<(), CommandError> {
     let mut session = target.connect().await?;
-    let scope = if session.flavor().can_persist() { "PERSIST" } else { "GLOBAL" };
+    let probe = topology::probe(&mut session, &Purpose::Read)
+        .await
+        .map_err(CommandError::failed)?;
     for setting in settings {
+        // A lock that is persisted on one member of a group would outlast the switch.
+        let is_lasting = !probe.is_in_group() || *setting == TargetSetting::LogBinTrustFunctionCreators;
+        let scope = if is_lasting && session.flavor().can_persist() {
+            "PERSIST"
+        } else {
+            "GLOBAL"
+        };
         let sql = format!("SET {scope} {setting} = ON");
         session.execute(&sql).await.map_err(CommandError::failed)?;
     }

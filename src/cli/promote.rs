@@ -3,13 +3,14 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use itertools::Itertools;
 use peer_cluster::cutover::promotion::{completeness, require_applied_rules};
 use peer_cluster::cutover::{CutoverPhase, promotion_refused};
 use peer_mysql::cutover::takeover::{ServerAccess, install_objects, load_objects, raise_counters, retire_job};
 use peer_replication::check::JobGrants;
 use peer_replication::cutover::{CutoverParams, ServerCommand, StandbyState};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
-use peer_replication::job::database::format_address;
+use peer_replication::job::database::{address, format_address};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{
     AccountName, DefinerLimit, InstallReport, InstallStage, ItemFilter, ItemName, ItemOutcome, ObjectSet, SealKey, format_items,
@@ -130,7 +131,8 @@ impl Promotion<'_> {
         view.phase = Some(CutoverPhase::Done);
         self.log.add(format!(
             "When the old site is back, keep applications away from {}, and run `peer rejoin {}` there.",
-            view.source, self.spec.name
+            self.spec.source.servers().iter().map(address).join(", "),
+            self.spec.name
         ));
         Ok(())
     }

@@ -1,12 +1,19 @@
 //! Finds the addresses and certificates for which `peer grants --apply` stores a secret, so that it still works after a failover.
 
+use std::io::{IsTerminal, stdin};
+
 use itertools::Itertools;
 use peer_mysql::login::server_certificate;
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, address, split_address};
 use peer_schema::printable::one_line;
 
+use crate::cli::database_url::{ChosenBy, DatabaseUrl};
 use crate::cli::login;
+use crate::cli::output::is_confirmed;
 use crate::cli::site_login::{ServerLogin, SiteLogin};
+use crate::commands::arguments::AdminLogin;
+use crate::commands::error::CommandError;
 use crate::telemetry::terminal;
 
 pub(super) struct SecretBinding {
@@ -15,6 +22,22 @@ pub(super) struct SecretBinding {
     pub certificates: Vec<String>,
     /// What the administrator must know about the certificates.
     notes: Vec<String>,
+    /// The address of a proxy that presents any of `certificates`.
+    proxy: Option<String>,
+}
+
+/// Asks before an existing secret gains an address, because anyone may have written the job's file.
+pub(super) fn confirm_address(secret: &str, server: &DatabaseSpec, admin: &AdminLogin) -> Result<(), CommandError> {
+    let url = DatabaseUrl::from_database(server, &admin.trust_server);
+    let address = url.address();
+    let question = format!("Send the password of the secret `{secret}` to {address} too?");
+    if url.chosen_by != (ChosenBy::JobFile { is_trusted: false }) || stdin().is_terminal() && is_confirmed(&question) {
+        return Ok(());
+    }
+    let found = format!("you have not approved that its password is sent to {address}");
+    let fix = Action::manual("check the address").then(Action::rerun(&["--trust-server", &address]));
+    let fault = Diagnostic::new(ErrorCode::AccessNotApproved, format!("secret `{secret}`"), found, "", fix);
+    Err(CommandError::failed(fault.with_detail("nothing was changed")))
 }
 
 impl SecretBinding {
@@ -29,6 +52,7 @@ impl SecretBinding {
             endpoints: servers.iter().map(address).collect(),
             certificates: shown.unique().collect(),
             notes: site.unreachable.iter().map(later).collect(),
+            proxy: None,
         };
         if let ([_], [only]) = (servers, &site.servers[..]) {
             binding.add_members(only, secret).await;
@@ -69,16 +93,19 @@ impl SecretBinding {
             ));
             self.certificates.push(certificate);
         }
-        if let Err(error) = login::remember_alternatives(proxy, shown, &self.certificates) {
-            self.notes.push(format!(
-                "The members' certificates cannot be remembered for your own logins: {error}"
-            ));
-        }
+        self.proxy = Some(proxy.clone());
     }
 
+    /// Call this once the secret is stored.
     pub(super) fn announce(&self) {
-        for note in self.notes.iter().filter(|_| !self.certificates.is_empty()) {
+        if self.certificates.is_empty() {
+            return;
+        }
+        for note in &self.notes {
             terminal::eprint_line(note);
+        }
+        if let Some(proxy) = &self.proxy {
+            login::remember_alternatives(proxy, &self.certificates);
         }
     }
 }

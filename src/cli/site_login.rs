@@ -7,7 +7,7 @@ use peer_mysql::topology;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, address};
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::topology::{Purpose, ServerProbe, SiteProbes, choose};
+use peer_replication::topology::{Purpose, ServerProbe, ServerRole, SiteProbes, choose};
 
 use crate::cli::administrator;
 use crate::commands::arguments::AdminLogin;
@@ -93,12 +93,12 @@ impl SiteLogin {
     pub(super) fn top(&self) -> Result<usize, Diagnostic> {
         let index = self.primary()?;
         let probe = &self.servers[index].probe;
-        match probe.live_upstream() {
+        match probe.upstream().filter(|_| probe.role() == ServerRole::Replica) {
             Some(upstream) if self.task == Task::Source && self.servers.len() == 1 => Err(Diagnostic::stating(
                 ErrorCode::NoPrimary,
                 format!("database {}", probe.address),
                 format!("{} is a replica of {upstream}", probe.address),
-                "list its primary in `hosts` too",
+                "list its primary in `hosts` too, or run RESET REPLICA ALL on it if it has been promoted",
             )),
             _ => Ok(index),
         }

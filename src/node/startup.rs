@@ -15,6 +15,7 @@ use peer_flow::metrics::Metrics;
 use peer_mysql::connector::Connector;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{Generation, NodeId};
+use peer_replication::topology::LastFence;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -498,6 +499,14 @@ fn start_job_table(
         clock: me.clock().clone(),
     })
     .map_err(not_started)?;
+    let view = jobs.watch();
+    me.connector().last_fences().provide(move |job| {
+        let view = view.borrow();
+        view.get(job)?.claim.as_ref().map(|claim| LastFence {
+            server_uuid: claim.target_uuid.clone(),
+            epoch: claim.epoch,
+        })
+    });
     let table = jobs.clone();
     supervisor.monitor("job-table", async move { table.ended().await });
     let input = (me.clone(), jobs.watch(), shared_state(changed));

@@ -74,7 +74,6 @@ impl SinkHarness {
             resolve_request: None,
             committed_before: None,
             last_commit: None,
-            last_fence: None,
             other_writers: peer_flow::sink::OtherWriters::new(Vec::new),
             rivals: Default::default(),
             prechecks_source: true,

@@ -36,7 +36,7 @@ pub fn mysql_sink(spec: &JobSpec) -> MysqlSink {
 pub fn unshared(sink: &MysqlSink) -> TargetSpec {
     let job = JobId::new(JobName("unshared".into()), Incarnation(1));
     let servers = TargetServers::new(Connector::for_command());
-    let target = servers.target(sink, &job, None).now_or_never();
+    let target = servers.target(sink, &job).now_or_never();
     target.expect("a single server is not probed").expect("it is chosen")
 }
 

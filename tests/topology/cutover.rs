@@ -86,6 +86,10 @@ fn p21_promotion_and_rejoin_find_the_primaries_of_both_groups() {
     drill.run(NEW, &["promote", "shop", "--yes"]);
     let kept = Drill::mark(new);
 
+    // A member that restarts outside its group is writable.
+    sql(old.members[0], "SET GLOBAL read_only = OFF");
+    await_sql(old.members[0], "SELECT @@super_read_only", "1");
+
     // The old group returns with another primary, and the new one has another too.
     old.primary_port
         .store(old.members[1].port, std::sync::atomic::Ordering::Relaxed);

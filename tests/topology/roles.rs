@@ -58,7 +58,7 @@ fn p21_job_leaves_a_demoted_standby_although_its_account_bypasses_read_only() {
     clock.assert_within(Duration::from_secs(3), "the job leaves the demoted target");
     let written = executed(first);
     drill.assert_refused(NEW, &["promote", "shop", "--check"], "is a replica of");
-    drill.assert_refused(NEW, &["verify", "shop"], "");
+    drill.assert_refused(NEW, &["verify", "shop"], "is a replica of");
     drill.await_status("status names `hosts`", |status| {
         status["problem"].to_string().contains("`hosts` under [sink]")
     });
@@ -68,6 +68,37 @@ fn p21_job_leaves_a_demoted_standby_although_its_account_bypasses_read_only() {
     sql(first, "STOP REPLICA; RESET REPLICA ALL");
     application.stop();
     drill.await_equal();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_job_leaves_a_demoted_target_that_stays_writable() {
+    let drill = Drill::new(
+        "open",
+        Site::single("old", MARIADB),
+        Site::start("new", Kind::Replicas(MARIADB), 2),
+    );
+    let site = &drill.target;
+    let (first, second) = (site.members[0], site.members[1]);
+    name_only(&drill, site, first);
+    drill.grant();
+    drill.submit();
+    site.switch_to(second);
+    sql(first, "SET GLOBAL read_only = OFF");
+    let is_open = |status: &Value| status["problem"].to_string().contains("allows_channels");
+    let status = drill.await_status("the job waits", is_open);
+    assert_eq!(status["problem"]["code"], "PEER2401");
+
+    // The fix is for a site that is meant to have both writers.
+    sql(second, &fix_sql(&status["problem"])[0]);
+    await_sql(first, &Drill::mark(&drill.source), "1");
+
+    // The secret gains an address only with the administrator's consent.
+    let both = format!("hosts = [\"{}\", \"{}\"]", address(first), address(second));
+    drill.edit_job(|text| text.replace(&format!("host = \"127.0.0.1\"\nport = {}", first.port), &both));
+    let grant = ["grants", "shop.toml", "--apply=target"];
+    drill.assert_refused(NEW, &grant, &format!("--trust-server {}", address(second)));
+    drill.run(NEW, &[&grant[..], &["--trust-server", &address(second)]].concat());
 }
 
 #[test]
@@ -100,6 +131,10 @@ fn p21_standby_follows_its_read_only_primary_and_ignores_a_former_one() {
     let problem = drill.await_status("the former primary is refused", |status| {
         status["problem"].to_string().contains("is a former primary")
     });
+    sql(drill.source.primary(), "SET GLOBAL read_only = ON");
+    for confirmation in ["--check", "--yes"] {
+        drill.assert_refused(NEW, &["promote", "shop", confirmation], "is a former primary");
+    }
     assert_eq!(executed(first), before);
     sql(first, &fix_sql(&problem["problem"])[0]);
     site.primary_port.store(first.port, std::sync::atomic::Ordering::Relaxed);
@@ -137,6 +172,12 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
     name_only(&drill, &drill.source, replica);
     let grant = ["grants", "shop.toml", "--apply=source"];
     drill.assert_refused(OLD, &grant, &format!("--primary {}", address(primary)));
+    let unrelated = address(drill.target.primary());
+    drill.assert_refused(
+        OLD,
+        &[&grant[..], &["--primary", &unrelated]].concat(),
+        "does not replicate directly from",
+    );
     drill.run(OLD, &[&grant[..], &["--primary", &address(primary)]].concat());
     drill.run(NEW, &["grants", "shop.toml", "--apply=target"]);
     drill.submit();
@@ -148,6 +189,9 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
         "the source is a replica",
     );
     drill.assert_refused(NEW, &["promote", "shop", "--yes"], "is running and may accept writes");
+    sql(replica, "STOP REPLICA");
+    drill.assert_refused(NEW, &["promote", "shop", "--yes"], "its replication is stopped");
+    sql(replica, "START REPLICA");
     assert!(executed(replica).subtract(&executed(primary)).is_empty());
 
     primary.kill();
@@ -186,6 +230,7 @@ fn p21_source_that_leaves_its_group_is_not_up_to_date() {
     drill.source.leave(secondary);
     drill.await_problem("PEER2401");
     assert_eq!(drill.status()["caught_up"], false);
+    drill.assert_refused(NEW, &["promote", "shop", "--yes"], "the other members may accept writes");
     drill.source.return_to_site(secondary);
     drill.await_flow();
 }
@@ -230,7 +275,7 @@ fn p21_secondary_is_never_written_unlocked_or_promoted() {
     ] {
         drill.assert_refused(NEW, command, "is a secondary");
     }
-    drill.assert_refused(NEW, &["switch", "shop", "--wait-for-quiet", "--yes"], "");
+    drill.assert_refused(NEW, &["switch", "shop", "--wait-for-quiet", "--yes"], "is a secondary");
     assert_eq!(sql(first, "SELECT @@super_read_only"), "1");
 
     drill.target.switch_to(first);

@@ -1,5 +1,5 @@
-//! What all logins of a peer have in common: its secrets, the primaries of the database groups, and the servers that have offered
-//! TLS.
+//! What all logins of a peer have in common: its secrets, the primaries of the database groups, the jobs' last fences, and the
+//! servers that have offered TLS.
 //!
 //! A peer creates one [`Connector`] when it starts, and a command that logs in by itself creates its own. Every login takes a
 //! [`Database`], which only a connector can create.
@@ -13,6 +13,7 @@ use peer_replication::job::database::DatabaseSpec;
 
 use crate::error::Error;
 use crate::group_primaries::GroupPrimaries;
+use crate::last_fences::LastFences;
 use crate::statement_echo::StatementEcho;
 use crate::tls::TlsOffers;
 
@@ -21,6 +22,7 @@ use crate::tls::TlsOffers;
 pub struct Connector {
     secrets: Arc<SecretStore>,
     primaries: GroupPrimaries,
+    last_fences: LastFences,
     tls_offers: TlsOffers,
     echo: Option<Arc<StatementEcho>>,
 }
@@ -30,6 +32,7 @@ impl Connector {
         Self {
             secrets: Arc::new(secrets),
             primaries: GroupPrimaries::default(),
+            last_fences: LastFences::default(),
             tls_offers: TlsOffers::default(),
             echo: None,
         }
@@ -75,6 +78,10 @@ impl Connector {
 
     pub fn primaries(&self) -> &GroupPrimaries {
         &self.primaries
+    }
+
+    pub fn last_fences(&self) -> &LastFences {
+        &self.last_fences
     }
 
     pub(crate) fn tls_offers(&self) -> &TlsOffers {

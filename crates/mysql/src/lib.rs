@@ -37,6 +37,7 @@ mod external_proxy;
 pub mod flavor;
 pub mod grants;
 pub mod group_primaries;
+pub mod last_fences;
 pub mod local_server;
 pub mod login;
 pub mod meta_schema;

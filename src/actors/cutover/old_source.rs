@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use peer_cluster::cutover::{Cutover, CutoverPhase, OldSource};
 use peer_cluster::job_table::{JobRecord, Register};
 use peer_mysql::cutover::closed_source;
@@ -12,6 +13,7 @@ use peer_mysql::source::binlog::ReaderOptions;
 use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{ServerCommand, SourceViolation};
 use peer_replication::job::Task;
+use peer_replication::job::database::DatabaseSpec;
 use peer_replication::topology::ServerRole;
 use tokio::time::sleep;
 use tracing::{debug, error};
@@ -43,8 +45,20 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
     let ask = async |server: Option<(String, u16)>, order| {
         remote_server::answer(peer, job, Task::Source, server.as_ref(), &order).await
     };
+    // A member that restarts outside its group is writable, although it is never chosen.
+    let lock_stray = async |server: DatabaseSpec| {
+        let address = Some((server.host, server.port));
+        let probe = ask(address.clone(), ServerCommand::Inspect).await.ok()?.probe?;
+        let is_stray = probe.accepts_writes() && probe.role() == ServerRole::Offline;
+        ask(Some(address.filter(|_| is_stray)?), ServerCommand::Demote(cutover.terms()))
+            .await
+            .ok()
+    };
+    let listed = record.job_spec().map(|spec| spec.source.servers());
+    let listed = listed.filter(|servers| servers.len() > 1).unwrap_or_default();
     while let Some(current) = peer.record(job).filter(|current| is_lost(current, cutover)) {
-        if let Ok(mut reply) = ask(None, ServerCommand::Inspect).await {
+        let strays = join_all(listed.iter().cloned().map(&lock_stray));
+        if let (Ok(mut reply), _) = tokio::join!(ask(None, ServerCommand::Inspect), strays) {
             let known = OldSource::of(&current);
             let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
             // Outside a group, a read-only primary cannot be told from a replica that has been detached.

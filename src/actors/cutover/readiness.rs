@@ -19,6 +19,7 @@ use peer_replication::objects::{
 use peer_replication::scope::SelectedTable;
 use peer_replication::scope::selection::choose_one;
 use peer_replication::stream::{PositionForm, TransactionSet};
+use peer_replication::topology::ServerProbe;
 use peer_schema::printable::{abbreviated_list, one_line};
 use peer_schema::sql::name::TableName;
 
@@ -126,6 +127,15 @@ struct Readiness<'a> {
     restoration: RestorationReport,
     /// Whether an event stays enabled on the source.
     leaves_events: bool,
+}
+
+/// A lock that is persisted on one member of a group would outlast the switch, which opens whichever member is the primary then.
+fn lock_scope(server: &ServerSurvey) -> &'static str {
+    if server.forgets_settings || server.is_group_member {
+        "GLOBAL"
+    } else {
+        "PERSIST"
+    }
 }
 
 impl Readiness<'_> {
@@ -354,7 +364,13 @@ impl Readiness<'_> {
         if target.is_writable {
             self.require_read_only(target);
         }
-        if source.survey.is_group_member {
+        if source.probe.as_ref().is_some_and(ServerProbe::has_galera_peers) {
+            self.refuse(
+                "read_only on the source would not stop the other nodes of its Galera cluster",
+                "a source that stays read-only",
+                Action::manual("stop the applications").then(Action::rerun(&["--wait-for-quiet"])),
+            );
+        } else if source.survey.is_group_member {
             let note = "Note: an election in the source's group makes its new primary writable again, which raises an alert.";
             self.cutover.steps.push(note.to_owned());
         } else if source.survey.ignores_persisted {
@@ -434,10 +450,12 @@ impl Readiness<'_> {
                 stop_applications.note(UNSAFE)
             } else if stopped.is_empty() {
                 self.target_settings.push(TargetSetting::OfflineMode);
-                Action::sql("SET PERSIST offline_mode = ON").on(Side::Target).note(format!(
-                    "The switch then also puts {} in offline_mode.",
-                    self.cutover.source_address()
-                ))
+                Action::sql(format!("SET {} offline_mode = ON", lock_scope(&target.survey)))
+                    .on(Side::Target)
+                    .note(format!(
+                        "The switch then also puts {} in offline_mode.",
+                        self.cutover.source_address()
+                    ))
             } else {
                 stop_applications.note(format!("offline_mode would stop these jobs: {}.", abbreviated_list(&stopped)))
             };
@@ -478,7 +496,7 @@ impl Readiness<'_> {
             .note("Or stop the applications, and switch with --wait-for-quiet.");
             return self.refuse(&found, expected, fix);
         }
-        let scope = if target.survey.forgets_settings { "GLOBAL" } else { "PERSIST" };
+        let scope = lock_scope(&target.survey);
         self.target_settings.push(TargetSetting::ReadOnly);
         self.refuse(
             "the target is writable",

@@ -18,7 +18,6 @@ use peer_replication::ids::{Epoch, JobId, JobInstanceId, NodeId};
 use peer_replication::job::update_plan::restart_fields;
 use peer_replication::job::{ErrorReport, JobSpec, ResolveRequest, SinkSpec, Task};
 use peer_replication::serialization::canonical_json;
-use peer_replication::topology::LastFence;
 use peer_schema::stable_hash::hash64;
 
 use crate::actors::cluster_view::ClusterView;
@@ -322,10 +321,6 @@ impl JobNomination {
                 .map(|claim| claim.owner_name.clone()),
             last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
             began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
-            last_fence: record.claim.as_ref().map(|claim| LastFence {
-                server_uuid: claim.target_uuid.clone(),
-                epoch: claim.epoch,
-            }),
             restarts: record.restart,
             event_count: record.event_count(),
             skips: record.current_skips(),

@@ -22,7 +22,7 @@ use peer_replication::check::{
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_replication::ids::{Incarnation, JobId, NodeId};
-use peer_replication::job::database::address;
+use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::job::{JobSpec, Task};
 
 use crate::actors::handle::PeerHandle;
@@ -127,7 +127,8 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
 
 /// Counts the other unfinished jobs that use the database of one of the job's tasks.
 fn other_jobs(peer: &PeerHandle, spec: &JobSpec, task: Task) -> OtherJobs {
-    let own = spec.database(task);
+    let own = spec.servers(task);
+    let is_own = |server: &DatabaseSpec| own.iter().any(|own| (&own.host, own.port) == (&server.host, server.port));
     let table = peer.jobs().view();
     let is_unfinished = |record: &&Arc<JobRecord>| record.holds.values().all(|hold| hold.kind != HoldKind::Done);
     let others = table
@@ -136,10 +137,10 @@ fn other_jobs(peer: &PeerHandle, spec: &JobSpec, task: Task) -> OtherJobs {
         .filter(is_unfinished);
     let mut counts = OtherJobs::default();
     for other in others.filter_map(|record| record.job_spec()) {
-        for database in [Task::Source, Task::Sink].map(|task| other.database(task)) {
-            if (&database.host, database.port) == (&own.host, own.port) {
+        for side in [Task::Source, Task::Sink] {
+            if other.servers(side).iter().any(is_own) {
                 counts.on_server += 1;
-                counts.of_account += u64::from(database.user == own.user);
+                counts.of_account += u64::from(other.database(side).user == spec.database(task).user);
             }
         }
     }

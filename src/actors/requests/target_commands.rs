@@ -6,6 +6,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use itertools::Itertools;
 use peer_cluster::job_table::{Claim, JobRecord};
 use peer_flow::sink::OwnershipStore;
 use peer_mysql::connector::Connector;
@@ -13,6 +14,7 @@ use peer_mysql::error::Error;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobInstanceId};
 use peer_replication::job::SinkSpec;
+use peer_replication::job::database::address;
 use peer_replication::ownership::{EvictedOwner, FenceRow};
 use tokio::time::{sleep, timeout};
 
@@ -162,12 +164,7 @@ pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &S
 
 async fn with_timeout<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Diagnostic>>) -> Result<T, Diagnostic> {
     timeout(TARGET_TIMEOUT, order).await.unwrap_or_else(|_| {
-        let endpoint = sink.endpoint();
-        Err(Error::timed_out(
-            format!("{}:{}", endpoint.host, endpoint.port),
-            "run the command",
-            TARGET_TIMEOUT,
-        )
-        .diagnostic())
+        let servers = sink.servers().iter().map(address).join(" or ");
+        Err(Error::timed_out(servers, "run the command", TARGET_TIMEOUT).diagnostic())
     })
 }

@@ -15,7 +15,6 @@ use peer_replication::job::{JobSpec, ResolveRequest, SinkStatus, backlog};
 use peer_replication::ownership::AcquireRequest;
 use peer_replication::scope::LOST_PROGRESS;
 use peer_replication::stream::Progress;
-use peer_replication::topology::LastFence;
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::sink::window_budget::WindowBudget;
@@ -75,8 +74,6 @@ pub struct SinkArgs {
     pub committed_before: Option<String>,
     /// The server on which the previous sink ended, and the number of its last commit there; `None` if unknown.
     pub last_commit: Option<(String, Seq)>,
-    /// `None` if the job has never taken a fence.
-    pub last_fence: Option<LastFence>,
     /// Number of restarts that operators have requested. If the job paused at a schema change, the next restart approves that
     /// change.
     pub restarts: u64,

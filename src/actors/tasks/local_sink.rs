@@ -122,7 +122,6 @@ impl LocalSink {
                 .as_ref()
                 .map(|_| last.as_ref().map(|last| last.applied.clone()).unwrap_or_default()),
             last_commit: last.as_ref().map(|last| (last.target_uuid.clone(), last.seq)),
-            last_fence: start.last_fence.clone(),
             restarts: start.restarts,
             event_count: start.event_count,
             skips: start.skips.clone(),

@@ -8,7 +8,6 @@ use peer_flow::error::FlowError;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
 use peer_replication::job::skip::Skips;
 use peer_replication::job::{JobSpec, ResolveRequest, SinkSpec, SourceStatus};
-use peer_replication::topology::LastFence;
 use ractor::{ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 
@@ -51,7 +50,6 @@ pub struct StartSink {
     /// The job's progress when its last sink ended, according to the job table.
     pub last: Option<Box<LastProgress>>,
     pub began: Option<Box<FirstCommit>>,
-    pub last_fence: Option<LastFence>,
     pub restarts: u64,
     /// See `JobRecord::event_count`.
     pub event_count: u64,

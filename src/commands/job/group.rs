@@ -303,7 +303,7 @@ async fn check_new_primary(
         .map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), fault.fix))?;
     let purpose = match task {
         Task::Source => Purpose::Read,
-        Task::Sink => Purpose::write(job, spec.sink.meta_schema()),
+        Task::Sink => peer.me().connector().last_fences().purpose(job, spec.sink.meta_schema()),
     };
     let mut needed = applied.filter(|_| task == Task::Source).unwrap_or_default();
     let before = before.filter(|before| before.server_uuid != after.server_uuid);

@@ -8,13 +8,12 @@ use std::time::Duration;
 use clap::Args;
 use itertools::Itertools;
 use peer_cluster::access::Role;
-use peer_cluster::cutover::promotion::{object_notes, omissions, require_applied_rules};
+use peer_cluster::cutover::promotion::{object_notes, omissions, require_applied_rules, source_hazard};
 use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused, switch_refused};
 use peer_cluster::job_table::JobRecord;
-use peer_replication::cutover::ServerReply;
 use peer_replication::cutover::failback::is_reversible;
 use peer_replication::cutover::{ServerCommand, StandbyState};
-use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics};
+use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::{JobId, JobInstanceId, JobName};
 use peer_replication::job::database::format_address;
 use peer_replication::job::{JobSpec, Task};
@@ -156,13 +155,16 @@ impl PeerCommand for Promote {
         require_standby(&spec, &record).map_err(CommandError::invalid)?;
         let begun = Cutover::promotion(&record);
         let mut promotion = begun.clone().unwrap_or_else(|| new_promotion(peer, &record, &spec));
-        if self.step.is_some() && promotion.phase != CutoverPhase::Done && spec.sink.servers().len() > 1 {
-            let primary = RemoteServer::new(peer, &spec, Task::Sink).inspect().await;
-            match primary {
+        if self.step.is_some() && promotion.phase != CutoverPhase::Done {
+            let is_list = spec.sink.servers().len() > 1;
+            let read = ServerCommand::ReadProgress(record.job_id());
+            match RemoteServer::new(peer, &spec, Task::Sink).ask(&read).await {
                 Ok(primary) => promotion.target = primary.address,
                 // The target is open, and that must be recorded.
                 Err(_) if matches!(self.step, Some(PromotionStep::Finish(_))) => {}
-                Err(fault) => return Err(CommandError::failed(fault)),
+                Err(fault) if is_list || fault.code == ErrorCode::NoPrimary => return Err(CommandError::failed(fault)),
+                // The administrator's login may work although the job's does not.
+                Err(_) => {}
             }
         }
         let mut warning = String::new();
@@ -303,22 +305,13 @@ async fn probe_source(peer: &PeerHandle, spec: &JobSpec, record: &JobRecord) -> 
             let found = format!("the source {} is reachable and accepts writes", address(&reply.address));
             return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
         }
-        Ok(Ok(ServerReply {
-            probe: Some(ref probe), ..
-        })) if let Some(primary) = probe.live_upstream() => {
-            let found = format!(
-                "the source {} is {}, and its primary {primary} is running and may accept writes",
-                probe.address,
-                probe.role()
-            );
-            let fix = Action::manual(format!("shut {primary} down"))
-                .note("Or list it in `hosts`, and run `peer switch`, which loses no write.");
-            return Err(CommandError::exists(promotion_refused(&record.name, found, fix)));
+        Ok(Ok(reply)) => {
+            return source_hazard(&record.name, &address(&reply.address), reply.probe.as_ref()).map_err(CommandError::exists);
         }
-        Ok(Ok(_)) => {
+        Ok(Err(fault)) if fault.code == ErrorCode::NoPrimary => {
             return Ok(format!(
-                "The source {source} is reachable and read-only. Whatever the job has not applied yet will be missing; `peer switch` \
-                 would wait for it."
+                "The source has {}. If a member that no peer reaches is the primary, both sites will accept writes.",
+                fault.found
             ));
         }
         Ok(Err(fault)) if is_transient(&fault) || fault.code.is_secret_error() => fault.found.to_string(),

@@ -3,15 +3,63 @@
 use peer_replication::cutover::StandbyState;
 use peer_replication::cutover::failback::{can_keep_objects, is_reversible};
 use peer_replication::diagnostic::{Action, Diagnostic};
+use peer_replication::ids::JobName;
 use peer_replication::job::JobSpec;
 use peer_replication::scope::TableLimits;
 use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
+use peer_replication::topology::{ServerProbe, ServerRole};
 use peer_schema::printable::abbreviated_list;
 
 use crate::cutover::standby::StandbyReport;
 use crate::cutover::state::promotion_refused;
 use crate::job_table::record::JobRecord;
+
+/// Returns what an operator must know about a source that answers and is read-only. An older peer sends no `probe`.
+///
+/// # Errors
+/// Another server of the source's site may accept writes, and nothing suggests that it is lost.
+pub fn source_hazard(job: &JobName, address: &str, probe: Option<&ServerProbe>) -> Result<String, Diagnostic> {
+    let lagging = "Whatever the job has not applied yet will be missing";
+    let read_only = format!("The source {address} is reachable and read-only. {lagging}; `peer switch` would wait for it.");
+    let Some(probe) = probe else { return Ok(read_only) };
+    let role = probe.role();
+    let (rest, fix): (String, Action) = match (role, probe.live_upstream()) {
+        (_, Some(primary)) => (
+            format!("its primary {primary} is running and may accept writes"),
+            Action::manual(format!("shut {primary} down"))
+                .note("Or list it in `hosts`, and run `peer switch`, which loses no write."),
+        ),
+        (ServerRole::Replica, None) if let Some(channel) = probe.channels.iter().find(|channel| channel.is_started) => {
+            return Ok(format!(
+                "The source {address} is a replica that cannot reach its primary {}. If that still accepts writes, both sites will. \
+                 {lagging}.",
+                channel.source
+            ));
+        }
+        (ServerRole::Replica, None) => (
+            "its replication is stopped, so its primary may accept writes".to_owned(),
+            "run START REPLICA on it, or RESET REPLICA ALL if it has no primary any more".into(),
+        ),
+        (ServerRole::Standalone | ServerRole::Primary | ServerRole::GaleraNode, None) if !probe.has_galera_peers() => {
+            return Ok(read_only);
+        }
+        (ServerRole::Unknown, None) => {
+            return Ok(format!(
+                "{read_only} The job's account may not ask whether it is a replica, whose primary would still accept writes."
+            ));
+        }
+        _ => (
+            "the other members may accept writes".to_owned(),
+            format!("shut down all members, including {address}").into(),
+        ),
+    };
+    Err(promotion_refused(
+        job,
+        format!("the source {address} is {role}, and {rest}"),
+        fix,
+    ))
+}
 
 /// Returns what the target lacks although it has the job's position, each as a noun phrase.
 pub fn omissions(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
@@ -96,11 +144,51 @@ pub fn object_notes(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use peer_replication::cutover::WriteMode;
     use peer_replication::fixtures::spec;
+    use peer_replication::topology::{Channel, Membership};
     use peer_schema::sql::name::TableName;
     use peer_schema::table::RowKind;
 
     use super::*;
+
+    #[test]
+    fn read_only_source_blocks_a_promotion_unless_the_rest_of_its_site_seems_lost() {
+        let hazard = |membership, channels| {
+            let probe = ServerProbe {
+                mode: WriteMode::ReadOnly,
+                membership,
+                channels,
+                ..ServerProbe::default()
+            };
+            source_hazard(&spec("shop").name, "db1", Some(&probe)).ok()
+        };
+        let replica = |is_started, is_connected| {
+            let channel = Channel {
+                is_started,
+                is_connected,
+                ..Channel::default()
+            };
+            hazard(Membership::None, vec![channel])
+        };
+        assert_eq!((replica(true, true), replica(false, false)), (None, None));
+        assert!(replica(true, false).unwrap().contains("cannot reach its primary"));
+        assert!(
+            hazard(Membership::None, Vec::new())
+                .unwrap()
+                .contains("reachable and read-only")
+        );
+        let offline = Membership::Group {
+            is_single_primary: true,
+            members: Vec::new(),
+        };
+        let galera = Membership::Galera {
+            cluster: "c".into(),
+            is_synchronized: true,
+            nodes: vec!["db1".into(), "db2".into()],
+        };
+        assert_eq!((hazard(offline, Vec::new()), hazard(galera, Vec::new())), (None, None));
+    }
 
     #[test]
     fn target_must_have_applied_an_update_that_adds_or_restores_data() {

@@ -9,6 +9,7 @@ use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::TableSelector;
 use peer_replication::stream::{BinlogPosition, TransactionId, TransactionSet};
+use peer_replication::topology::ServerProbe;
 use peer_schema::sql::name::TableName;
 use tokio::time::{sleep, timeout};
 
@@ -41,7 +42,18 @@ pub async fn reopened(connector: &Connector, spec: &JobSpec, uses_offline_mode: 
 
 async fn writable_server(connector: &Connector, spec: &JobSpec, uses_offline_mode: bool) -> Result<Option<String>, Error> {
     credentials::permit(connector, spec, Task::Source)?;
-    let server = ServerSet::source(connector, &spec.source).choose().await?;
+    let mut servers = ServerSet::source(connector, &spec.source);
+    // A member that restarts outside its group is writable, although it is never chosen.
+    if let Some(open) = servers
+        .probe_all()
+        .await
+        .answered
+        .into_iter()
+        .find(ServerProbe::accepts_writes)
+    {
+        return Ok(Some(open.address));
+    }
+    let server = servers.choose().await?;
     let mut session = session::connect(&server).await?;
     let [offline, super_read_only] = ["offline_mode", "super_read_only"].map(|name| session.flavor().global_or_off(name));
     let sql = format!("SELECT @@GLOBAL.read_only, {offline} OR {super_read_only}");

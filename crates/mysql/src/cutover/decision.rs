@@ -44,18 +44,22 @@ fn access_of(sum: u8, is_offline: bool) -> WriteAccess {
     }
 }
 
-/// Returns the decision on a server that is no longer a primary, without unlocking it. An undecided cut-over cannot commit there, so it
-/// counts as aborted.
+/// Returns the decision on a server that is no longer a primary, and leaves it read-only. An undecided cut-over cannot commit there, so
+/// it counts as aborted, and its `offline_mode` is ended.
 pub(super) async fn was_committed(session: &mut Session, meta: &Meta, terms: &CutoverParams) -> Result<bool, Error> {
     let sql = format!(
-        "SELECT 1 FROM {} WHERE id = {} AND is_committed",
+        "SELECT is_committed IS TRUE, offline_before IS FALSE AND NOT is_settled FROM {} WHERE id = {}",
         meta.table("cutover"),
         quote::text(&terms.id)
     );
-    match session.exists(sql).await {
-        Err(error) if NO_SUCH_TABLE.contains(&error.server_code()) => Ok(false),
-        found => found,
+    let (is_committed, was_online): (bool, bool) = match session.first(sql).await {
+        Err(error) if NO_SUCH_TABLE.contains(&error.server_code()) => Default::default(),
+        row => row?.unwrap_or_default(),
+    };
+    if !is_committed && was_online && terms.uses_offline_mode {
+        session.execute("SET GLOBAL offline_mode = OFF").await?;
     }
+    Ok(is_committed)
 }
 
 impl<'a> LockedDecision<'a> {
@@ -311,6 +315,9 @@ impl<'a> LockedDecision<'a> {
         let is_known = |assignment: &&str| flavor.has_variable(assignment.split(' ').next().unwrap_or_default());
         for assignment in modes.iter().copied().chain(offline.as_deref()).filter(is_known) {
             self.session.execute(format!("SET {scope} {assignment}")).await?;
+        }
+        if self.is_in_group && offline.is_some() && !access.is_offline && flavor.can_persist() {
+            self.session.execute("RESET PERSIST IF EXISTS offline_mode").await?;
         }
         self.server.access = access;
         Ok(())

@@ -16,7 +16,7 @@ use peer_replication::job::{JobSpec, Task};
 use peer_replication::objects::{DefinerLimit, InstallStage, ItemFilter};
 use peer_replication::secret::SecretUse;
 use peer_replication::stream::PositionForm;
-use peer_replication::topology::{Purpose, ServerProbe, choose};
+use peer_replication::topology::{Purpose, ServerProbe, ServerRole, choose};
 use peer_schema::quote;
 
 use crate::connector::Database;
@@ -58,24 +58,34 @@ pub fn run_command<'a>(
         }
         let flavor = session.flavor();
         session.configure(SessionPurpose::Cutover).await?;
-        let purpose = Purpose::write(&spec.name, spec.sink.meta_schema());
+        let purpose = match task {
+            Task::Source => Purpose::write(&spec.name, spec.sink.meta_schema()),
+            Task::Sink => session.connector().last_fences().purpose(&spec.name, spec.sink.meta_schema()),
+        };
         let probe = topology::probe(&mut session, &purpose).await?;
         let refusal = choose(&probe.clone().into(), &purpose).err();
-        let is_primary = refusal.is_none();
-        if let Some(refusal) = refusal.filter(|_| order.needs_primary(task)) {
-            return Err(topology::refused(refusal));
-        }
         let mut answer = ServerReply {
             server_uuid: session.server_uuid().to_owned(),
             address: (database.host.clone(), database.port),
             ..ServerReply::default()
         };
-        let marked = match order {
-            ServerCommand::Commit(terms, _) | ServerCommand::Abort(terms) if !is_primary => {
+        let marked = match (order, refusal) {
+            (ServerCommand::Commit(terms, _) | ServerCommand::Abort(terms), Some(refusal)) => {
                 let meta = Meta::new(spec.sink.meta_schema());
-                answer.is_committed = Some(decision::was_committed(&mut session, &meta, terms).await?);
+                let is_committed = decision::was_committed(&mut session, &meta, terms).await?;
+                // It may become the primary again in a moment, and a delayed request would then commit there.
+                if !is_committed && probe.role() == ServerRole::Offline {
+                    return Err(topology::refused(refusal));
+                }
+                answer.is_committed = Some(is_committed);
                 None
             }
+            // A row would be an errant transaction, which keeps the member from rejoining its group.
+            (ServerCommand::Demote(_), Some(_)) if probe.is_in_group() => {
+                session.execute("SET GLOBAL super_read_only = ON").await?;
+                None
+            }
+            (_, Some(refusal)) if order.needs_primary(task) => return Err(topology::refused(refusal)),
             _ => execute(&mut session, spec, order, &probe, may_create, &mut answer).await?,
         };
         answer.probe = Some(probe);

@@ -38,7 +38,15 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
         if let Err(error) = require_chosen(target, &site, &own) {
             return error;
         }
+        if probe.is_none() {
+            read_only_since = None;
+        }
         if let Some(probe) = probe {
+            if target.site().is_none()
+                && let Err(refusal) = choose(&ServerProbe::clone(&probe).into(), target.purpose())
+            {
+                return refused(refusal);
+            }
             let recorded = record_standby(target, &probe, &mut read_only_since).await;
             let recorded = recorded.inspect_err(|error| debug!(%error, "cannot record whether the target is a standby"));
             if !matches!(recorded, Ok(true)) {
@@ -75,6 +83,7 @@ fn require_chosen(target: &TargetSpec, site: &SiteProbes, own: &str) -> Result<(
 async fn record_standby(target: &TargetSpec, probe: &ServerProbe, read_only_since: &mut Option<Instant>) -> Result<bool, Error> {
     let fence = probe.fences.get(&target.job().name);
     let Some(fence) = fence.filter(|fence| fence.server_uuid == probe.server_uuid) else {
+        *read_only_since = None;
         return Ok(false);
     };
     let is_standby = match probe.mode {

@@ -18,7 +18,7 @@ use crate::address_check::AddressCheck;
 use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
-use crate::topology::{self, ProbeDepth};
+use crate::topology;
 
 /// Delay between a reply and the next ping, and between reconnection attempts. It is a third of the heartbeat timeout after which
 /// other peers look for a new owner.
@@ -31,7 +31,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) struct Reachability {
     /// Why the address might lead to a different server.
     pub doubt: Option<Diagnostic>,
-    /// The server's last answer.
+    /// The server's last answer; `None` after a lost connection, because the server may have restarted.
     pub probe: Option<Arc<ServerProbe>>,
     /// Set when this peer cannot reach the target, when the target was demoted, or when its address leads to a different server.
     pub lost: Option<Error>,
@@ -49,6 +49,7 @@ async fn lost(target: &Database, purpose: &Purpose, report: &watch::Sender<Reach
             Ok(session) => watch_session(session, target, purpose, report).await,
             Err(error) => error,
         };
+        report.send_modify(|state| state.probe = None);
         match error {
             Error::Unreachable { .. } | Error::Failover(_) => return error,
             error if error.code() == ErrorCode::MultiPrimaryGroup => return error,
@@ -94,7 +95,7 @@ async fn poll_until_error(mut session: Session, purpose: &Purpose, report: &watc
 async fn poll(session: &mut Session, purpose: &Purpose, report: &watch::Sender<Reachability>) -> Result<(), Error> {
     session.ping_within(PING_TIMEOUT).await?;
     // Unlike a ping, the probe can wait for a lock, so its silence is no reason to give up the server.
-    let probe = timeout(PING_TIMEOUT, topology::read(session, purpose, ProbeDepth::Poll)).await;
+    let probe = timeout(PING_TIMEOUT, topology::probe(session, purpose)).await;
     let probe = probe.map_err(|_| Error::lost(session.address(), "no answer to the probe of its role"))??;
     // This monitor serves many jobs, so it judges only the role.
     let role = ServerProbe {

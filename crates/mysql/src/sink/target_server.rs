@@ -7,7 +7,7 @@ use std::sync::Arc;
 use peer_replication::ids::JobId;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::topology::{LastFence, Purpose, choose};
+use peer_replication::topology::{Purpose, choose};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -49,12 +49,8 @@ impl TargetServers {
     ///
     /// # Errors
     /// The job has `hosts`, and none of them can be chosen.
-    pub async fn target(&self, sink: &MysqlSink, job: &JobId, last: Option<LastFence>) -> Result<TargetSpec, Error> {
-        let purpose = Purpose::Write {
-            job: job.name.clone(),
-            meta_schema: sink.meta_schema.clone(),
-            last,
-        };
+    pub async fn target(&self, sink: &MysqlSink, job: &JobId) -> Result<TargetSpec, Error> {
+        let purpose = self.connector.last_fences().purpose(&job.name, &sink.meta_schema);
         let servers = sink.servers();
         let mut chosen = &sink.endpoint;
         let mut site = None;

@@ -37,7 +37,7 @@ use crate::source::binlog::heartbeat;
 use crate::source::binlog::prepared_search::PreparedSearch;
 use crate::source::session::{self, check_server};
 use crate::source::working_tables;
-use crate::topology::{self, ProbeDepth, ServerSet};
+use crate::topology::{self, ServerSet};
 
 /// How often an idle server reports the end of its binlog. A copy waits for these reports (docs/algorithms/copy.md), two dumps of
 /// an idle server merge on them, and the server notices a closed dump when it sends one.
@@ -223,7 +223,7 @@ impl SharedSource {
 /// Fails if the server has left its group, because its heartbeats then say nothing about the group's writes. Otherwise returns
 /// `SourceStatus::warning`.
 pub(super) async fn check_role(session: &mut Session) -> Result<Option<Diagnostic>, Error> {
-    let site = topology::read(session, &Purpose::Read, ProbeDepth::Poll).await?.into();
+    let site = topology::probe(session, &Purpose::Read).await?.into();
     choose(&site, &Purpose::Read).map(source_warning).map_err(topology::refused)
 }
 

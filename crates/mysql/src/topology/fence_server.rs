@@ -14,7 +14,8 @@ use crate::sink::ownership::meta::{Meta, job_condition};
 const TABLE: &str = "fence_server";
 const DEFINITION: &str = "(job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL, incarnation BIGINT UNSIGNED NOT NULL, \
     server_uuid VARCHAR(64) CHARACTER SET ascii NOT NULL, epoch BIGINT UNSIGNED NOT NULL, is_standby BOOL NOT NULL, \
-    PRIMARY KEY (job, incarnation)) ENGINE=InnoDB COMMENT='The server on which each job last took its fence'";
+    allows_channels BOOL NOT NULL, PRIMARY KEY (job, incarnation)) \
+    ENGINE=InnoDB COMMENT='The server on which each job last took its fence'";
 
 fn is_missing(error: &Error) -> bool {
     matches!(error.server_code(), Some(1049 | 1146))
@@ -23,12 +24,12 @@ fn is_missing(error: &Error) -> bool {
 /// Returns the row of each job's latest incarnation. There are none if the account may not read them, which other checks report.
 pub(super) async fn read(session: &mut Session, meta_schema: &str) -> Result<BTreeMap<JobName, FenceServer>, Error> {
     let table = Meta::new(meta_schema).table(TABLE);
-    let sql = format!("SELECT job, server_uuid, epoch, is_standby FROM {table} ORDER BY incarnation");
-    let rows: Vec<(String, String, u64, bool)> = match session.rows(sql).await {
+    let sql = format!("SELECT job, server_uuid, epoch, is_standby, allows_channels FROM {table} ORDER BY incarnation");
+    let rows: Vec<(String, String, u64, bool, bool)> = match session.rows(sql).await {
         Err(error) if is_missing(&error) || error.is_missing_privilege() => Vec::new(),
         rows => rows?,
     };
-    let entry = |(job, server_uuid, epoch, is_standby)| {
+    let entry = |(job, server_uuid, epoch, is_standby, allows_channels)| {
         let epoch = Epoch(epoch);
         (
             JobName(job),
@@ -36,13 +37,14 @@ pub(super) async fn read(session: &mut Session, meta_schema: &str) -> Result<BTr
                 server_uuid,
                 epoch,
                 is_standby,
+                allows_channels,
             },
         )
     };
     Ok(rows.into_iter().map(entry).collect())
 }
 
-/// Records that a job has taken `epoch` on `server`, unless the fence has moved on. Only a new row takes `is_standby` from the server.
+/// Records that a job has taken `epoch` on `server`, unless the fence has moved on. Only a new row takes its flags from the server.
 pub(crate) async fn record(
     session: &mut Session,
     meta: &Meta,
@@ -58,9 +60,10 @@ pub(crate) async fn record(
     }
     let uuid = quote::text(&server.server_uuid);
     let sql = format!(
-        "INSERT INTO {table} SELECT job, incarnation, {uuid}, epoch, {} FROM {} AND epoch = {epoch} \
+        "INSERT INTO {table} SELECT job, incarnation, {uuid}, epoch, {}, {} FROM {} AND epoch = {epoch} \
          ON DUPLICATE KEY UPDATE server_uuid = {uuid}, {table}.epoch = {epoch}",
         !server.accepts_writes(),
+        !server.channels.is_empty(),
         meta.job_rows("fence", job)
     );
     session.execute(sql).await.map(drop)

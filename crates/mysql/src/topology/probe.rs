@@ -13,18 +13,16 @@ use crate::topology::fence_server;
 use crate::topology::server_set::refused;
 use crate::wide_query::TextRow;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeDepth {
-    /// For the polls of a job's only server. The channels of a writable server are not read, because they do not affect the choice.
-    Poll,
-    Full,
+    Role,
     /// Also reads the executed transactions, to compare the server with others.
     Comparison,
 }
 
 /// Asks a server for its role. A missing privilege is part of the answer, not an error.
 pub async fn probe(session: &mut Session, purpose: &Purpose) -> Result<ServerProbe, Error> {
-    read(session, purpose, ProbeDepth::Full).await
+    read(session, purpose, ProbeDepth::Role).await
 }
 
 /// Like [`probe`], but fails unless the server would be chosen if it were the job's only one.
@@ -54,11 +52,9 @@ pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeD
         Some(_) => probe.membership = read_galera(session).await?,
         None => {}
     }
-    if depth > ProbeDepth::Poll || !probe.accepts_writes() {
-        match channel_rows(session).await {
-            Err(error) if error.is_missing_privilege() => note_missing(session, &mut probe, CHANNEL_PRIVILEGES, "*.*").await?,
-            rows => probe.channels = rows?.iter().map(channel).collect(),
-        }
+    match channel_rows(session).await {
+        Err(error) if error.is_missing_privilege() => note_missing(session, &mut probe, CHANNEL_PRIVILEGES, "*.*").await?,
+        rows => probe.channels = rows?.iter().map(channel).collect(),
     }
     if depth == ProbeDepth::Comparison {
         let form = session.flavor().gtid_form();
@@ -144,12 +140,14 @@ fn channel(row: &TextRow) -> Channel {
     let value = |name| text(row, name);
     let received = (value("Source_Log_File"), value("Read_Source_Log_Pos"));
     let applied = (value("Relay_Source_Log_File"), value("Exec_Source_Log_Pos"));
+    let is_applying = value("Replica_SQL_Running") == "Yes";
     Channel {
         source: format_address(value("Source_Host"), value("Source_Port").parse().unwrap_or_default()),
         source_id: value("Source_Server_Id").parse().unwrap_or_default(),
         is_started: value("Replica_IO_Running") != "No",
         is_connected: value("Replica_IO_Running") == "Yes",
-        has_backlog: value("Replica_SQL_Running") == "Yes" && received != applied,
+        is_applying,
+        has_backlog: is_applying && received != applied,
     }
 }
 

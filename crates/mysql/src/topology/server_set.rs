@@ -64,7 +64,7 @@ impl ServerSet {
     }
 
     pub(crate) fn target(connector: &Connector, servers: &[DatabaseSpec], job: &JobName, meta_schema: &str) -> Self {
-        Self::new(connector, servers, Purpose::write(job, meta_schema))
+        Self::new(connector, servers, connector.last_fences().purpose(job, meta_schema))
     }
 
     /// Returns the server to use. If none answers, returns the first, so that connecting to it reports the reason.

@@ -155,8 +155,7 @@ impl ServerCommand {
     /// Whether only the primary of a site may answer. A replica may be read as a source, but its state says nothing about a target.
     pub fn needs_primary(&self, server: Task) -> bool {
         match self {
-            // A former primary must still say how it has decided.
-            Self::Inspect | Self::Commit(..) | Self::Abort(_) => false,
+            Self::Inspect => false,
             Self::Survey(_)
             | Self::ReadCounters(_)
             | Self::FindWriters(_)

@@ -136,11 +136,16 @@ fn choose_target<'a>(
         .filter(|server| is_head(site, server, job) && (server.fences.contains_key(job) || !has_begun))
         .unique_by(|server| &server.server_uuid);
     let (former, mut heads): (Vec<_>, Vec<_>) = heads.partition(|server| is_former_primary(site, server, job, last));
-    heads.sort_by_key(|server| (server.mode, server.own_fence(job).is_none()));
+    heads.sort_by_key(|server| {
+        let fence = server.own_fence(job);
+        // On Galera, `read_only` is set per node, and so says nothing about which node to use.
+        let is_standby_node = server.role() == ServerRole::GaleraNode && fence.is_some_and(|fence| fence.is_standby);
+        (!is_standby_node, server.mode, fence.is_none())
+    });
     let Some((best, others)) = heads.split_first() else {
         return Err(match former.first() {
             Some(former) => refusal::former_primary(former, job, meta_schema),
-            None => refusal::no_target(site),
+            None => refusal::no_target(site, job, meta_schema),
         });
     };
     let is_rival = |other: &&&ServerProbe| {
@@ -165,19 +170,24 @@ fn choose_target<'a>(
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.
 fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
+    let allows_channels = server.fences.get(job).map(|fence| fence.allows_channels);
     let is_harmless = |channel: &Channel| {
-        let source = site.answered.iter().find(|other| other.server_id == channel.source_id);
-        match source.filter(|_| channel.is_connected) {
-            Some(source) => source.follows(server),
+        if !site.is_list {
+            return !channel.is_connected || allows_channels != Some(false);
+        }
+        let is_incumbent = server.own_fence(job).is_some();
+        match site.answered.iter().find(|other| channel.is_from(other)) {
+            Some(source) => source.follows(server) || is_incumbent && !channel.is_connected,
+            None if channel.is_connected => is_incumbent && allows_channels == Some(true),
             // A replica that has lost its primary has not been promoted yet, even if it was never made read-only.
-            None => !channel.is_started || server.own_fence(job).is_some(),
+            None => is_incumbent || !channel.is_started,
         }
     };
     match server.role() {
         ServerRole::Standalone | ServerRole::Primary | ServerRole::GaleraNode => true,
         // It was promoted and has kept its channel, or it is the active one of a pair that replicate from each other.
-        ServerRole::Replica => server.accepts_writes() && (!site.is_list || server.channels.iter().all(is_harmless)),
-        ServerRole::Unknown if server.is_in_group() && server.mode == WriteMode::SuperReadOnly => false,
+        ServerRole::Replica => server.accepts_writes() && server.channels.iter().all(is_harmless),
+        ServerRole::Unknown if server.mode == WriteMode::SuperReadOnly => false,
         ServerRole::Unknown => server.accepts_writes() || !site.is_list,
         ServerRole::Secondary | ServerRole::MultiPrimary | ServerRole::Offline => false,
     }

@@ -87,6 +87,7 @@ pub struct Channel {
     /// The receiver is connected, or is trying to connect.
     pub is_started: bool,
     pub is_connected: bool,
+    pub is_applying: bool,
     /// The applier is running, and has not finished the relay log.
     pub has_backlog: bool,
 }
@@ -98,6 +99,17 @@ pub struct FenceServer {
     pub epoch: Epoch,
     /// Whether the site is meant to be read-only for applications.
     pub is_standby: bool,
+    /// Whether the site is meant to replicate from another server while the job writes to it.
+    pub allows_channels: bool,
+}
+
+impl Channel {
+    pub(super) fn is_from(&self, server: &ServerProbe) -> bool {
+        match self.source_id {
+            0 => self.source == server.address,
+            id => id == server.server_id,
+        }
+    }
 }
 
 impl ServerProbe {
@@ -158,6 +170,10 @@ impl ServerProbe {
         matches!(self.membership, Membership::Group { .. })
     }
 
+    pub fn has_galera_peers(&self) -> bool {
+        matches!(&self.membership, Membership::Galera { nodes, .. } if nodes.len() > 1)
+    }
+
     /// Whether both are nodes of one Galera cluster, all of which accept writes.
     pub fn is_galera_peer_of(&self, other: &Self) -> bool {
         match (&self.membership, &other.membership) {
@@ -175,6 +191,11 @@ impl ServerProbe {
         connected.map(|channel| channel.source.as_str())
     }
 
+    /// Like `live_upstream`, but also for a channel that is not connected.
+    pub fn upstream(&self) -> Option<&str> {
+        self.live_upstream().or_else(|| Some(&self.channels.first()?.source))
+    }
+
     /// Returns the addresses that the members of this server's group or cluster announce.
     pub fn member_addresses(&self) -> Vec<&str> {
         match &self.membership {
@@ -184,8 +205,17 @@ impl ServerProbe {
         }
     }
 
+    /// Whether a statement on `other` reaches this server directly.
+    pub fn is_fed_by(&self, other: &Self) -> bool {
+        let is_member = match &self.membership {
+            Membership::Group { members, .. } => members.iter().any(|member| member.server_uuid == other.server_uuid),
+            Membership::None | Membership::Galera { .. } => self.is_galera_peer_of(other),
+        };
+        is_member || self.server_uuid == other.server_uuid || self.channels.iter().any(|channel| channel.is_from(other))
+    }
+
     pub(super) fn follows(&self, other: &Self) -> bool {
-        let is_from_other = |channel: &Channel| channel.is_connected && channel.source_id == other.server_id;
+        let is_from_other = |channel: &Channel| channel.is_connected && channel.is_from(other);
         self.channels.iter().any(is_from_other)
     }
 

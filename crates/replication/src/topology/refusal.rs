@@ -62,11 +62,15 @@ pub(super) fn no_source(site: &SiteProbes) -> Diagnostic {
     no_primary(site, "bring the member back into its group".into())
 }
 
-pub(super) fn no_target(site: &SiteProbes) -> Diagnostic {
+pub(super) fn no_target(site: &SiteProbes, job: &JobName, meta_schema: &str) -> Diagnostic {
     let has_role = |role| site.answered.iter().any(|server| server.role() == role);
     let unknown = site.answered.iter().filter(|server| server.role() == ServerRole::Unknown);
     let fix = if let Some(grant) = unknown.filter_map(|server| server.missing_grant.clone()).next() {
         Action::sql(grant).note("Run this on the primary.")
+    } else if !site.is_list && has_role(ServerRole::Replica) && site.answered.iter().all(ServerProbe::accepts_writes) {
+        Action::manual("only if this replica is meant to receive the job's writes too")
+            .then(Action::sql(amend_fence(job, meta_schema, "allows_channels = 1")))
+            .note("Otherwise name its primary in `hosts`.")
     } else if has_role(ServerRole::Replica) {
         "if a replica has been promoted, run STOP REPLICA and RESET REPLICA ALL on it".into()
     } else {

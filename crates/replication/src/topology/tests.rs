@@ -28,6 +28,7 @@ fn with_channel(mut server: ServerProbe, source_id: u32, edit: fn(&mut Channel))
         source_id,
         is_started: true,
         is_connected: true,
+        is_applying: true,
         has_backlog: false,
     };
     edit(&mut channel);
@@ -72,6 +73,7 @@ fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> Ser
         server_uuid: format!("uuid{on}"),
         epoch: Epoch(epoch),
         is_standby,
+        allows_channels: false,
     };
     server.fences.insert(job(), fence);
     server
@@ -216,7 +218,29 @@ fn writable_replica_is_written_only_if_it_heads_its_site() {
     assert_eq!(write(list([replica(1, ReadOnly, 2), replica(2, Open, 1)])), Ok(2));
     let orphan = with_channel(server(2, Open), 1, |channel| channel.is_connected = false);
     assert_eq!(write(list([orphan])), Err(NoPrimary));
-    assert_eq!(write(list([with_channel(server(2, Open), 1, stopped)])), Ok(2));
+    let halted = with_channel(server(2, Open), 1, stopped);
+    assert_eq!(write(list([halted.clone()])), Ok(2));
+    assert_eq!(write(list([halted, server(1, ReadOnly)])), Ok(1));
+}
+
+#[test]
+fn target_that_becomes_a_replica_is_left_even_if_it_stays_writable() {
+    let mut demoted = fenced(replica(1, Open, 2), 1, 1, false);
+    assert_eq!(write(demoted.clone()), Err(NoPrimary));
+    assert_eq!(write(list([demoted.clone()])), Err(NoPrimary));
+    demoted.fences.values_mut().for_each(|fence| fence.allows_channels = true);
+    assert_eq!(write(demoted), Ok(1));
+}
+
+#[test]
+fn source_replica_that_falls_behind_for_good_is_reported() {
+    let code = |server| source_warning(&server).map(|warning| warning.code);
+    let stuck = |mode| with_channel(server(2, mode), 1, |channel| channel.is_applying = false);
+    for server in [stuck(Open), stuck(ReadOnly), with_channel(server(2, ReadOnly), 1, stopped)] {
+        assert_eq!(code(server), Some(ErrorCode::SourceReplicaStopped));
+    }
+    assert_eq!(code(replica(2, ReadOnly, 1)), None);
+    assert_eq!(code(with_channel(server(2, Open), 1, stopped)), None);
 }
 
 #[test]
@@ -275,6 +299,14 @@ fn galera_is_written_through_the_node_that_has_the_fence() {
     assert_eq!(write(list([galera(1, true), galera(2, true)])), Ok(1));
     let site = |is_synchronized| list([galera(1, true), galera(2, is_synchronized)].map(|node| fenced(node, 2, 1, false)));
     assert_eq!((write(site(true)), write(site(false))), (Ok(2), Ok(1)));
+    let locked = ServerProbe {
+        mode: ReadOnly,
+        ..galera(2, true)
+    };
+    assert_eq!(
+        write(list([galera(1, true), locked].map(|node| fenced(node, 2, 1, true)))),
+        Ok(2)
+    );
 }
 
 #[test]

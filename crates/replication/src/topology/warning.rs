@@ -4,7 +4,7 @@ use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use crate::ids::{JobName, Seq};
 use crate::stream::TransactionSet;
 use crate::topology::choice::{SiteProbes, is_former_primary};
-use crate::topology::probe::{ServerProbe, ServerRole};
+use crate::topology::probe::{Channel, ServerProbe, ServerRole};
 use crate::topology::refusal::{amend_fence, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
@@ -69,23 +69,22 @@ pub fn lost_commits(former_uuid: &str, former: (Seq, &TransactionSet), primary: 
 
 /// Returns a warning about the server that a job reads.
 pub fn source_warning(current: &ServerProbe) -> Option<Diagnostic> {
-    if current.role() == ServerRole::Replica && !current.accepts_writes() && current.live_upstream().is_none() {
-        let sentence = format!(
-            "the source {} is a replica that is not connected to its primary",
-            current.address
-        );
-        let fix = "repair its replication, or run RESET REPLICA ALL on it if it has been promoted";
-        return Some(of_server(ErrorCode::SourceReplicaStopped, current, sentence, fix));
-    }
-    unknown_role(current, Side::Source)
+    let is_stuck = |channel: &Channel| channel.is_connected && !channel.is_applying;
+    let finding = if current.channels.iter().any(is_stuck) {
+        "does not apply its primary's transactions"
+    } else if current.role() == ServerRole::Replica && !current.accepts_writes() && current.live_upstream().is_none() {
+        "is not connected to its primary"
+    } else {
+        // A writable server outside a group is read whatever its channels are.
+        return unknown_role(current, Side::Source).filter(|_| current.is_in_group() || !current.accepts_writes());
+    };
+    let sentence = format!("the source {} is a replica that {finding}", current.address);
+    let fix = "repair its replication, or run RESET REPLICA ALL on it if it has been promoted";
+    Some(of_server(ErrorCode::SourceReplicaStopped, current, sentence, fix))
 }
 
 fn unknown_role(server: &ServerProbe, side: Side) -> Option<Diagnostic> {
-    // A writable server outside a group is used whatever its channels are.
-    let grant = server
-        .missing_grant
-        .clone()
-        .filter(|_| server.is_in_group() || !server.accepts_writes())?;
+    let grant = server.missing_grant.clone()?;
     let fix = Action::sql(grant)
         .on(side)
         .note("If the site has several servers, run it on the primary.");

@@ -19,7 +19,7 @@ use peer_replication::check::{CheckReport, CheckRequest, SourceFacts};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, MysqlSink, Task};
 use peer_replication::scope::selection::target_schemas;
-use peer_replication::topology::Purpose;
+use peer_replication::topology::ServerProbe;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -61,7 +61,7 @@ pub fn check_target<'a>(
             findings.push(pair::check_endpoints(spec));
             return Ok(report);
         };
-        let purpose = Purpose::write(&spec.name, &sink.meta_schema);
+        let purpose = connector.last_fences().purpose(&spec.name, &sink.meta_schema);
         let Some(probe) = role::check(&mut session, &purpose, "target", findings).await? else {
             return Ok(report);
         };
@@ -75,7 +75,7 @@ pub fn check_target<'a>(
             .map(|table| &table.target)
             .collect();
         credentials::permit_schemas(endpoint, tables.iter().map(|table| table.schema.as_str()))?;
-        let grants = check_target_basics(&mut session, spec, sink, &tables, findings).await?;
+        let grants = check_target_basics(&mut session, &probe, spec, sink, &tables, findings).await?;
         target_details(&mut session, spec, &grants, &tables, findings).await?;
         findings.push(target_server::check_channels(&probe));
         if probe.is_in_group() {
@@ -116,19 +116,21 @@ pub fn check_target<'a>(
 /// # Errors
 /// Same as `check_target`.
 pub(crate) async fn precheck_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Diagnostic>, Error> {
-    topology::require(session, &Purpose::write(&spec.name, &sink.meta_schema)).await?;
+    let purpose = session.connector().last_fences().purpose(&spec.name, &sink.meta_schema);
+    let probe = topology::require(session, &purpose).await?;
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()
     } else {
         Vec::new()
     };
-    check_target_basics(session, spec, sink, &tables, &mut findings).await?;
+    check_target_basics(session, &probe, spec, sink, &tables, &mut findings).await?;
     Ok(findings)
 }
 
 async fn check_target_basics(
     session: &mut Session,
+    probe: &ServerProbe,
     spec: &JobSpec,
     sink: &MysqlSink,
     tables: &[&TableName],
@@ -141,7 +143,7 @@ async fn check_target_basics(
         findings.push(settings::check_two_way_target(session.flavor(), form));
     }
     let grants = Grants::read(session).await?;
-    findings.push(target_server::check_writable(session, &grants).await?);
+    findings.push(target_server::check_writable(session, probe, &grants).await?);
     findings.extend(target_server::check_timestamp_defaults(session).await?);
     if sink.reverse_job.is_some() {
         findings.push(access::check_replication(&grants, spec.sink.endpoint(), false));

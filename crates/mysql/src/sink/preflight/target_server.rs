@@ -10,8 +10,8 @@ use crate::preflight::access::{grant, inconclusive};
 use crate::preflight::settings::{self, global, global_number};
 use crate::session::Session;
 
-/// The server must be known to be a primary, because the fix unlocks it.
-pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Diagnostic, Error> {
+/// The server must have been chosen as the target, because the fix unlocks it.
+pub(super) async fn check_writable(session: &mut Session, probe: &ServerProbe, grants: &Grants) -> Result<Diagnostic, Error> {
     let sql = format!(
         "SELECT @@GLOBAL.read_only, {}",
         session.flavor().global_or_off("super_read_only")
@@ -32,7 +32,9 @@ pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Re
         }
         _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
     };
-    let fix = fix
+    // Without that grant, the job could not tell that the server is a replica.
+    let fix = (probe.missing_grant.clone().map(Action::sql).unwrap_or_default())
+        .then(fix)
         .on(Side::Target)
         .note("Do this only if the server is still meant to be written.");
     Ok(check.fail(found, "a server that this account may write to", fix))

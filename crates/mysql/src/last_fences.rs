@@ -1,0 +1,36 @@
+//! Lets every login ask the job table where a job last took its fence. A former primary that is the only server to answer cannot be
+//! recognized otherwise.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use peer_replication::ids::JobName;
+use peer_replication::topology::{LastFence, Purpose};
+
+type Lookup = Box<dyn Fn(&JobName) -> Option<LastFence> + Send + Sync>;
+
+/// Clones share the lookup. A command that logs in by itself has none.
+#[derive(Clone, Default)]
+pub struct LastFences(Arc<OnceLock<Lookup>>);
+
+impl LastFences {
+    /// Only the first call has an effect.
+    pub fn provide(&self, lookup: impl Fn(&JobName) -> Option<LastFence> + Send + Sync + 'static) {
+        self.0.get_or_init(|| Box::new(lookup));
+    }
+
+    /// Returns the purpose with which to choose a job's target.
+    pub fn purpose(&self, job: &JobName, meta_schema: &str) -> Purpose {
+        Purpose::Write {
+            job: job.clone(),
+            meta_schema: meta_schema.to_owned(),
+            last: self.0.get().and_then(|lookup| lookup(job)),
+        }
+    }
+}
+
+impl fmt::Debug for LastFences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LastFences")
+    }
+}
