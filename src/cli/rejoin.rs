@@ -132,6 +132,10 @@ impl Return<'_> {
             format_address(host, *port)
         ));
         self.log.extend(note);
+        if !self.spec.source.standbys.is_empty() {
+            self.log
+                .add("Note: only this server is searched. A former primary that has crashed may have transactions of its own.");
+        }
         self.needs_quiet = needs_quiet;
         self.require_no_prepared_transaction(&source)?;
         let saved = self.save_transactions(&source, draft, transactions)?;

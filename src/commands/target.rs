@@ -3,9 +3,11 @@
 //!
 //! The steps are in `actors::requests::target_commands`, and each command's file defines their order.
 
+use itertools::Itertools;
 use peer_cluster::job_table::JobRecord;
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
 use peer_replication::ids::JobName;
+use peer_replication::job::MysqlSink;
 use peer_replication::job::document::from_document;
 use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::redactable;
@@ -52,9 +54,15 @@ pub(super) fn parse_stored_spec(record: &JobRecord) -> Result<JobSpec, CommandEr
     from_document(&spec).map_err(|error| CommandError::invalid(error.diagnostic(&record.name)))
 }
 
-/// `host:port` of a target.
+/// `host:port` of a target, or of each server in its `hosts`, with commas between them.
 pub(super) fn endpoint(sink: &SinkSpec) -> String {
-    format!("{}:{}", sink.endpoint().host, sink.endpoint().port)
+    let servers = sink
+        .as_mysql()
+        .map_or_else(|| vec![sink.endpoint().clone()], MysqlSink::servers);
+    servers
+        .iter()
+        .map(|server| format!("{}:{}", server.host, server.port))
+        .join(",")
 }
 
 /// Builds the error for a target that is unreachable or rejects the request. The error describes the job's resulting state, and

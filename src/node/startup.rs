@@ -504,6 +504,7 @@ fn start_job_table(
         let view = view.borrow();
         view.get(job)?.claim.as_ref().map(|claim| LastFence {
             server_uuid: claim.target_uuid.clone(),
+            incarnation: claim.incarnation,
             epoch: claim.epoch,
         })
     });

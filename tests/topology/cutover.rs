@@ -1,7 +1,7 @@
 //! `switch`, `promote` and `rejoin` between two groups.
 
 use super::drill::{Drill, NEW, OLD};
-use super::site::{Kind, Site, address, await_sql, sql};
+use super::site::{Kind, MYSQL, Site, address, await_sql, executed, sql};
 use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
@@ -47,7 +47,7 @@ fn p21_switch_between_groups_survives_elections_and_keeps_both_lists() {
     drill.await_flow();
     drill.await_healthy();
 
-    drill.run(NEW, &["switch", "shop", "--yes"]);
+    drill.run(NEW, &["switch", "shop"]);
     drill.await_on(old, &Drill::mark(new), "1");
     assert_only_writable(new, old);
     let failback = drill.run(NEW, &["show", "shop-back"]);
@@ -64,7 +64,7 @@ fn p21_switch_between_groups_survives_elections_and_keeps_both_lists() {
     TestCluster::await_job(&drill.peers.members[OLD], "shop-back", "it is up to date", |status| {
         status["caught_up"] == true
     });
-    drill.run(OLD, &["switch", "shop-back", "--yes"]);
+    drill.run(OLD, &["switch", "shop-back"]);
     drill.await_flow();
     assert_only_writable(old, new);
 }
@@ -74,8 +74,13 @@ fn p21_switch_between_groups_survives_elections_and_keeps_both_lists() {
 fn p21_promotion_and_rejoin_find_the_primaries_of_both_groups() {
     let drill = two_groups("promote");
     let (old, new) = (&drill.source, &drill.target);
+    drill.run(OLD, &["switch", "shop", "--prepare=source"]);
     new.switch_to(new.members[1]);
     drill.await_flow();
+    drill.await_healthy();
+    until("the target could take over", || {
+        drill.try_run(NEW, &["promote", "shop", "--check"]).ok()
+    });
     drill.assert_refused(NEW, &["promote", "shop", "--yes"], "is reachable and accepts writes");
 
     drill.run(NEW, &["pause", "shop"]);
@@ -108,4 +113,36 @@ fn p21_promotion_and_rejoin_find_the_primaries_of_both_groups() {
     drill.await_on(old, &kept, "1");
     drill.await_on(old, &lost, "0");
     assert_only_writable(new, old);
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_rejoin_uses_the_old_primary_although_its_replica_returns_writable() {
+    let drill = Drill::start(
+        "rejoin",
+        Site::start("old", Kind::Replicas(MYSQL), 2),
+        Site::single("new", MYSQL),
+    );
+    let old = &drill.source;
+    let (primary, replica) = (old.members[0], old.members[1]);
+    drill.run(OLD, &["switch", "shop", "--prepare=source"]);
+    until("the target could take over", || {
+        drill.try_run(NEW, &["promote", "shop", "--check"]).ok()
+    });
+    old.members.iter().for_each(|member| old.leave(*member));
+    drill.run(NEW, &["promote", "shop", "--yes"]);
+    let kept = Drill::mark(&drill.target);
+
+    for member in [primary, replica] {
+        old.restart(member, true);
+        await_sql(member, "SELECT @@read_only", "1");
+    }
+    sql(replica, "START REPLICA");
+    let rejoined = drill.run(OLD, &["rejoin", "shop"]);
+    assert!(
+        rejoined.contains(&format!("Made {} read-only", address(primary))),
+        "{rejoined}"
+    );
+    await_sql(replica, &kept, "1");
+    assert!(executed(replica).subtract(&executed(primary)).is_empty());
 }

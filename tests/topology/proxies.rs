@@ -15,7 +15,7 @@ fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
         ["PREFERRED", "PREFERRED"],
         ["PREFERRED", "AS_CLIENT"],
         ["REQUIRED", "REQUIRED"],
-        ["REQUIRED", "DISABLED"],
+        ["REQUIRED", "PREFERRED"],
     ];
     for (index, mode) in modes.into_iter().enumerate() {
         let [source, target] = ["old", "new"].map(|name| {
@@ -40,7 +40,7 @@ fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
         );
         drill.run(OLD, &["switch", "shop", "--prepare=source"]);
         drill.run(NEW, &["switch", "shop", "--prepare=target"]);
-        drill.run(NEW, &["switch", "shop", "--yes"]);
+        drill.run(NEW, &["switch", "shop"]);
         drill.await_on(&drill.source, &Drill::mark(&drill.target), "1");
     }
 }

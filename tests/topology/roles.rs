@@ -1,5 +1,6 @@
 //! What a job does with a server that is not a primary, and with the rules of a group.
 
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -7,7 +8,7 @@ use serde_json::Value;
 use super::drill::{Application, Drill, NEW, OLD};
 use super::site::{Kind, MARIADB, MYSQL, Site, address, await_sql, executed, sql};
 use crate::support::control_clock::ControlClock;
-use crate::support::servers::Server;
+use crate::support::servers::{self, Server};
 use crate::support::wait::until;
 
 /// Makes the job name only this server of a site.
@@ -58,7 +59,7 @@ fn p21_job_leaves_a_demoted_standby_although_its_account_bypasses_read_only() {
     clock.assert_within(Duration::from_secs(3), "the job leaves the demoted target");
     let written = executed(first);
     drill.assert_refused(NEW, &["promote", "shop", "--check"], "is a replica of");
-    drill.assert_refused(NEW, &["verify", "shop"], "is a replica of");
+    drill.assert_refused(NEW, &["verify", "shop"], "the job is not streaming");
     drill.await_status("status names `hosts`", |status| {
         status["problem"].to_string().contains("`hosts` under [sink]")
     });
@@ -183,9 +184,14 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
     drill.submit();
     drill.await_flow();
     drill.assert_refused(OLD, &["switch", "shop", "--prepare=source"], "is a replica of");
+    let data = drill.peers.members[OLD].data_dir().display().to_string();
+    drill.run(
+        OLD,
+        &["secret", "allow", "shop-source", "--use", "switch", "--data-dir", &data],
+    );
     drill.assert_refused(
         NEW,
-        &["switch", "shop", "--wait-for-quiet", "--yes"],
+        &["switch", "shop", "--prepare=target", "--wait-for-quiet"],
         "the source is a replica",
     );
     drill.assert_refused(NEW, &["promote", "shop", "--yes"], "is running and may accept writes");
@@ -201,6 +207,71 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
         promoted.contains("a replica does not show whether its primary runs the event"),
         "{promoted}"
     );
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn peer2065_standby_that_filters_or_hangs_is_reported_and_does_not_stop_the_job() {
+    let drill = Drill::start(
+        "unfit",
+        Site::single("old", MARIADB),
+        Site::start("new", Kind::Replicas(MARIADB), 2),
+    );
+    let standby = drill.target.members[1];
+    sql(
+        standby,
+        "STOP REPLICA; SET GLOBAL replicate_ignore_table = 'shop.orders'; START REPLICA",
+    );
+    let is_filtering = |text: String| text.contains("has replication filters");
+    drill.await_status("the filter is reported", |status| is_filtering(status["problem"].to_string()));
+    assert!(is_filtering(drill.run(NEW, &["check", "shop.toml"])));
+
+    let pid = std::fs::read_to_string(servers::folder_of("new1").join("pid")).unwrap();
+    let signal = |name| assert!(Command::new("kill").args([name, pid.trim()]).status().unwrap().success());
+    signal("-STOP");
+    drill.await_flow();
+    let verified = drill.try_run(NEW, &["verify", "shop"]);
+    signal("-CONT");
+    verified.unwrap();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p1_mariadb_source_that_has_not_logged_replicated_rows_stops_the_job() {
+    let drill = Drill::new(
+        "unlogged",
+        Site::start("old", Kind::Replicas(MARIADB), 2),
+        Site::single("new", MARIADB),
+    );
+    let site = &drill.source;
+    let (first, second) = (site.members[0], site.members[1]);
+    drill.grant();
+    servers::stop("old0");
+    servers::start_again("old0", &["--log-slave-updates=0"]);
+    drill.assert_refused(OLD, &["submit", "shop.toml"], "has log_slave_updates = OFF");
+
+    // Behind one address, the gap itself is found.
+    name_only(&drill, site, first);
+    drill.submit();
+    drill.run(NEW, &["stop", "shop"]);
+    drill.await_status("the job is stopped", |status| status["state"] == "stopped");
+    sql(second, "STOP REPLICA; START REPLICA");
+    site.await_caught_up(second);
+    site.promote(second);
+    let port = second.port;
+    sql(
+        first,
+        &format!(
+            "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, \
+             MASTER_USER = 'root', MASTER_USE_GTID = slave_pos, MASTER_SSL = 0; START REPLICA"
+        ),
+    );
+    await_sql(first, &Drill::mark(site), "1");
+    site.promote(first);
+    let later = Drill::mark(site);
+    drill.run(NEW, &["resume", "shop"]);
+    drill.await_status("the job fails", |status| status["problem"].to_string().contains("purged"));
+    assert_eq!(sql(drill.target.primary(), &later), "0");
 }
 
 #[test]
@@ -275,7 +346,7 @@ fn p21_secondary_is_never_written_unlocked_or_promoted() {
     ] {
         drill.assert_refused(NEW, command, "is a secondary");
     }
-    drill.assert_refused(NEW, &["switch", "shop", "--wait-for-quiet", "--yes"], "is a secondary");
+    drill.assert_refused(NEW, &["switch", "shop", "--wait-for-quiet"], "the job is not streaming");
     assert_eq!(sql(first, "SELECT @@super_read_only"), "1");
 
     drill.target.switch_to(first);

@@ -80,6 +80,8 @@ pub struct Session {
     /// The schemas that the login's secret allows.
     allowed_schemas: AllowedSchemas,
     ignores_binlog: bool,
+    /// Whether the last probe found that the account lacks the privilege to list the replication channels.
+    pub(crate) lacked_channel_privilege: bool,
 }
 
 struct Driver {
@@ -135,6 +137,7 @@ impl Session {
             is_gone: false,
             origin: Origin::default(),
             definition_guard: String::new(),
+            lacked_channel_privilege: false,
             allowed_schemas: credentials.schemas,
             ignores_binlog: spec.ignores_binlog,
         };

@@ -56,6 +56,7 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
     };
     let listed = record.job_spec().map(|spec| spec.source.servers());
     let listed = listed.filter(|servers| servers.len() > 1).unwrap_or_default();
+    let mut has_stand_in = false;
     while let Some(current) = peer.record(job).filter(|current| is_lost(current, cutover)) {
         let strays = join_all(listed.iter().cloned().map(&lock_stray));
         if let (Ok(mut reply), _) = tokio::join!(ask(None, ServerCommand::Inspect), strays) {
@@ -63,7 +64,17 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
             let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
             // Outside a group, a read-only primary cannot be told from a replica that has been detached.
             let is_elected = reply.probe.as_ref().is_some_and(|probe| probe.role() == ServerRole::Primary);
-            if let Some(mut promotion) = moved.filter(|_| reply.is_writable || is_elected || known.is_none()) {
+            // A replica may return first, or writable. It stands in only until its primary is found.
+            let is_replica = reply
+                .probe
+                .iter()
+                .flat_map(|probe| &probe.channels)
+                .any(|channel| channel.is_started);
+            let is_primary = !is_replica && (reply.is_writable || is_elected || has_stand_in);
+            if known.is_none() || is_primary {
+                has_stand_in = is_replica;
+            }
+            if let Some(mut promotion) = moved.filter(|_| is_primary || known.is_none()) {
                 promotion.source = reply.address.clone();
                 promotion.revision = promotion.revision.saturating_add(1);
                 drop(peer.jobs().publish(job, promotion.publication(record.incarnation)).await);

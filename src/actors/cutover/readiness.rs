@@ -448,6 +448,11 @@ impl Readiness<'_> {
             let stopped = self.restricted_jobs(target, &[Task::Source, Task::Sink]);
             let fix = if !is_safe {
                 stop_applications.note(UNSAFE)
+            } else if [Task::Source, Task::Sink]
+                .iter()
+                .any(|task| self.spec.servers(*task).len() > 1)
+            {
+                stop_applications.note("offline_mode is no alternative, because it would disconnect the replicas in `hosts`.")
             } else if stopped.is_empty() {
                 self.target_settings.push(TargetSetting::OfflineMode);
                 Action::sql(format!("SET {} offline_mode = ON", lock_scope(&target.survey)))

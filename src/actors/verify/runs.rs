@@ -641,22 +641,26 @@ async fn run(
         }
         Ok(())
     });
-    let mut ticks = ticker(SAVE_INTERVAL);
-    let ended = loop {
-        tokio::select! {
-            ended = &mut comparing => break ended,
-            () = stop.cancelled() => break Err(FlowError::Ended("both sides were being compared, because an operator stopped the comparison")),
-            _ = ticks.tick() => {}
+    // The comparison must go on while a report is saved, or its own timeouts would expire.
+    let saving = async {
+        let mut ticks = ticker(SAVE_INTERVAL);
+        loop {
+            ticks.tick().await;
+            if !is_comparable(&peer, &job.name, &order).await {
+                break NOT_HERE;
+            }
+            report.send_modify(|report| report.seen_at = Some(peer.now_rfc3339()));
+            let so_far = report.borrow().clone();
+            if !is_preview {
+                findings::record_verdicts(&peer, job, &so_far);
+            }
+            target.store_report(job, &so_far).await;
         }
-        if !is_comparable(&peer, &job.name, &order).await {
-            break Err(NOT_HERE);
-        }
-        report.send_modify(|report| report.seen_at = Some(peer.now_rfc3339()));
-        let so_far = report.borrow().clone();
-        if !is_preview {
-            findings::record_verdicts(&peer, job, &so_far);
-        }
-        target.store_report(job, &so_far).await;
+    };
+    let ended = tokio::select! {
+        ended = &mut comparing => ended,
+        () = stop.cancelled() => Err(FlowError::Ended("both sides were being compared, because an operator stopped the comparison")),
+        moved = saving => Err(moved),
     };
     let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name, &order).await;
     let last = VerifyReport {

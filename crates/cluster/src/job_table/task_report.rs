@@ -11,6 +11,7 @@ use peer_replication::job::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
 use peer_replication::redactable;
 use peer_replication::serialization::is_default;
 use peer_replication::stream::retention::BinlogReport;
+use peer_replication::topology::is_urgent;
 use serde::{Deserialize, Serialize};
 
 /// Number of recent errors kept per job, enough to show a pattern (a guess).
@@ -147,7 +148,7 @@ impl TaskBrief {
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
             is_stale: status.stale.is_some(),
-            site_warning: (status.warnings.iter().map(|warning| warning.code)).find(|code| *code != ErrorCode::RoleUnknown),
+            site_warning: (status.warnings.iter().map(|warning| warning.code)).find(|code| is_urgent(*code)),
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status
                 .reason

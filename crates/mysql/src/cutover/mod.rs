@@ -85,6 +85,10 @@ pub fn run_command<'a>(
                 session.execute("SET GLOBAL super_read_only = ON").await?;
                 None
             }
+            (ServerCommand::Demote(_), None) if probe.role() == ServerRole::Replica && !spec.source.standbys.is_empty() => {
+                session.execute("SET GLOBAL read_only = ON").await?;
+                None
+            }
             (_, Some(refusal)) if order.needs_primary(task) => return Err(topology::refused(refusal)),
             _ => execute(&mut session, spec, order, &probe, may_create, &mut answer).await?,
         };

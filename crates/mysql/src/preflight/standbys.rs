@@ -9,7 +9,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::topology::{Membership, Purpose, ServerProbe, choose};
+use peer_replication::topology::{Membership, Purpose, ServerProbe, choose, standby_flaw};
 use tokio::time::timeout;
 
 use crate::connector::Database;
@@ -95,7 +95,7 @@ async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), S
     }
 }
 
-/// Checks a standby for errant transactions. The primary is queried last, so that transactions replicated in the meantime do
+/// Checks how a standby follows the primary. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
 async fn compare(primary: &mut Session, standby: &ServerProbe) -> Result<(), StandbyProblem> {
     let form = primary.flavor().gtid_form();
@@ -103,7 +103,8 @@ async fn compare(primary: &mut Session, standby: &ServerProbe) -> Result<(), Sta
     let errant = standby.executed.subtract(&executed.map_err(classify_problem)?);
     // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
     if errant.is_empty() || standby.membership != Membership::None {
-        return Ok(());
+        let flaw = standby_flaw(standby).filter(|_| standby.server_uuid != primary.server_uuid());
+        return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix.into())));
     }
     let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";
     Err((

@@ -526,9 +526,9 @@ async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Op
 
 /// Checks that the server has not purged any transaction that the target lacks.
 async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result<(), Error> {
-    let purged = positions::purged(session, session.flavor().form_of(applied))
-        .await?
-        .subtract(applied);
+    let mut gone = positions::purged(session, session.flavor().form_of(applied)).await?;
+    gone.union(&positions::unlogged(session, applied).await?);
+    let purged = gone.subtract(applied);
     if purged.is_empty() {
         return Ok(());
     }

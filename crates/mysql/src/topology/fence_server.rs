@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use peer_replication::ids::{Epoch, JobId, JobName};
+use peer_replication::ids::{Epoch, Incarnation, JobId, JobName};
 use peer_replication::topology::{FenceServer, ServerProbe};
 use peer_schema::quote;
 
@@ -24,22 +24,21 @@ fn is_missing(error: &Error) -> bool {
 /// Returns the row of each job's latest incarnation. There are none if the account may not read them, which other checks report.
 pub(super) async fn read(session: &mut Session, meta_schema: &str) -> Result<BTreeMap<JobName, FenceServer>, Error> {
     let table = Meta::new(meta_schema).table(TABLE);
-    let sql = format!("SELECT job, server_uuid, epoch, is_standby, allows_channels FROM {table} ORDER BY incarnation");
-    let rows: Vec<(String, String, u64, bool, bool)> = match session.rows(sql).await {
+    let sql =
+        format!("SELECT job, server_uuid, incarnation, epoch, is_standby, allows_channels FROM {table} ORDER BY incarnation");
+    let rows: Vec<(String, String, u64, u64, bool, bool)> = match session.rows(sql).await {
         Err(error) if is_missing(&error) || error.is_missing_privilege() => Vec::new(),
         rows => rows?,
     };
-    let entry = |(job, server_uuid, epoch, is_standby, allows_channels)| {
-        let epoch = Epoch(epoch);
-        (
-            JobName(job),
-            FenceServer {
-                server_uuid,
-                epoch,
-                is_standby,
-                allows_channels,
-            },
-        )
+    let entry = |(job, server_uuid, incarnation, epoch, is_standby, allows_channels)| {
+        let fence = FenceServer {
+            server_uuid,
+            incarnation: Incarnation(incarnation),
+            epoch: Epoch(epoch),
+            is_standby,
+            allows_channels,
+        };
+        (JobName(job), fence)
     };
     Ok(rows.into_iter().map(entry).collect())
 }

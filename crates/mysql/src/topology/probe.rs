@@ -34,17 +34,20 @@ pub async fn require(session: &mut Session, purpose: &Purpose) -> Result<ServerP
 pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeDepth) -> Result<ServerProbe, Error> {
     // `SHOW VARIABLES` would be simpler, but it is slow, and can deadlock with `offline_mode` before MySQL 8.0.15.
     let sql = format!(
-        "SELECT @@GLOBAL.read_only + {}, @@GLOBAL.server_id, (SELECT MIN(PLUGIN_NAME) FROM information_schema.PLUGINS \
+        "SELECT @@GLOBAL.read_only + {}, @@GLOBAL.server_id, 0 /*M! + (NOT @@GLOBAL.log_slave_updates) */, \
+         (SELECT MIN(PLUGIN_NAME) FROM information_schema.PLUGINS \
          WHERE PLUGIN_NAME IN ('group_replication', 'wsrep') AND PLUGIN_STATUS = 'ACTIVE')",
         session.flavor().global_or_off("super_read_only")
     );
-    let row = session.first::<(u8, u32, Option<String>)>(sql).await?;
-    let (locks, server_id, plugin) = row.ok_or_else(|| session.unexpected("no row", "the server's read_only"))?;
+    let row = session.first::<(u8, u32, bool, Option<String>)>(sql).await?;
+    let (locks, server_id, omits_replicated, plugin) =
+        row.ok_or_else(|| session.unexpected("no row", "the server's read_only"))?;
     let mut probe = ServerProbe {
         address: address(session.database()),
         server_uuid: session.server_uuid().to_owned(),
         server_id,
         mode: WriteMode::from_sum(locks),
+        omits_replicated,
         ..ServerProbe::default()
     };
     match plugin.as_deref() {
@@ -53,7 +56,16 @@ pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeD
         None => {}
     }
     match channel_rows(session).await {
-        Err(error) if error.is_missing_privilege() => note_missing(session, &mut probe, CHANNEL_PRIVILEGES, "*.*").await?,
+        Err(error) if error.is_missing_privilege() => {
+            let grants = note_missing(session, &mut probe, CHANNEL_PRIVILEGES, "*.*").await?;
+            let is_granted = ["REPLICATION CLIENT", "SLAVE MONITOR"]
+                .iter()
+                .any(|name| grants.has_global(name));
+            if std::mem::replace(&mut session.lacked_channel_privilege, !is_granted) && is_granted {
+                let reason = "the account has gained a global privilege, which takes effect on a new connection";
+                return Err(Error::lost(session.address(), reason));
+            }
+        }
         rows => probe.channels = rows?.iter().map(channel).collect(),
     }
     if depth == ProbeDepth::Comparison {
@@ -66,13 +78,14 @@ pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeD
     Ok(probe)
 }
 
-async fn note_missing(session: &mut Session, probe: &mut ServerProbe, privileges: &str, scope: &str) -> Result<(), Error> {
-    let grant = format!("GRANT {privileges} ON {scope} TO {}", Grants::read(session).await?.account());
+async fn note_missing(session: &mut Session, probe: &mut ServerProbe, privileges: &str, scope: &str) -> Result<Grants, Error> {
+    let grants = Grants::read(session).await?;
+    let grant = format!("GRANT {privileges} ON {scope} TO {}", grants.account());
     probe.missing_grant = Some(match probe.missing_grant.take() {
         Some(earlier) => format!("{earlier}; {grant}"),
         None => grant,
     });
-    Ok(())
+    Ok(grants)
 }
 
 async fn read_group(session: &mut Session, probe: &mut ServerProbe) -> Result<(), Error> {
@@ -147,6 +160,9 @@ fn channel(row: &TextRow) -> Channel {
         is_started: value("Replica_IO_Running") != "No",
         is_connected: value("Replica_IO_Running") == "Yes",
         is_applying,
+        has_filters: row
+            .iter()
+            .any(|(name, rule)| name.starts_with("Replicate_") && !rule.is_empty()),
         has_backlog: is_applying && received != applied,
     }
 }

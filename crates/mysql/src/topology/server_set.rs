@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -35,7 +34,7 @@ struct WatchedServer {
     database: Database,
     session: Option<Session>,
     /// The time of the last login attempt and the server's reason for refusing it; `None` if it was not refused.
-    refusal: Option<(Instant, Redactable)>,
+    refusal: Option<(Instant, Diagnostic)>,
 }
 
 impl ServerSet {
@@ -146,7 +145,7 @@ impl ServerSet {
 /// Wraps a refusal of `choose`. The job keeps probing unless the topology is unsupported.
 pub(crate) fn refused(refusal: Diagnostic) -> Error {
     match refusal.code {
-        ErrorCode::MultiPrimaryGroup => Error::refused(refusal),
+        ErrorCode::MultiPrimaryGroup | ErrorCode::UnloggedReplication => Error::refused(refusal),
         _ => Error::Failover(Box::new(refusal)),
     }
 }
@@ -171,7 +170,7 @@ impl WatchedServer {
             .as_ref()
             .err()
             .filter(is_refusal)
-            .map(|error| (Instant::now(), error.message()));
+            .map(|error| (Instant::now(), error.diagnostic()));
         answer.ok()
     }
 

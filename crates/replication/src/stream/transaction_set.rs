@@ -394,6 +394,21 @@ impl TransactionSet {
         Self { intervals: rest }
     }
 
+    /// Returns the MariaDB sequences of this set that end after `earlier` and before `later`, in the order of their domain.
+    pub fn ending_between(&self, earlier: &Self, later: &Self) -> Self {
+        let end = |set: &Self, wanted: u32| {
+            let is_wanted = |source: &SourceId| matches!(source, SourceId::Domain { domain, .. } if *domain == wanted);
+            let own = set.sources().filter(|(source, _)| is_wanted(source));
+            own.filter_map(|(_, intervals)| Some(intervals.last()?.1)).max()
+        };
+        let mut kept = self.clone();
+        kept.intervals.retain(|source, intervals| {
+            let last = intervals.last().map(|interval| interval.1);
+            matches!(source, SourceId::Domain { domain, .. } if end(earlier, *domain) < last && last < end(later, *domain))
+        });
+        kept
+    }
+
     /// Returns this set without the MariaDB domains in which `other` has no transactions.
     pub fn without_domains_absent_from(&self, other: &Self) -> Self {
         let domain_of = |source: &SourceId| match source {

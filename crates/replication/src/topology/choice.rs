@@ -6,8 +6,7 @@ use itertools::Itertools;
 
 use crate::cutover::WriteMode;
 use crate::diagnostic::Diagnostic;
-use crate::diagnostic::redactable::Redactable;
-use crate::ids::{Epoch, JobName};
+use crate::ids::{Epoch, Incarnation, JobName};
 use crate::topology::probe::{Channel, Membership, ServerProbe, ServerRole};
 use crate::topology::refusal;
 
@@ -19,7 +18,7 @@ pub struct SiteProbes {
     /// Whether the job names several servers.
     pub is_list: bool,
     /// Why a server that is running could not be asked, such as a refused login.
-    pub refusal: Option<Redactable>,
+    pub refusal: Option<Diagnostic>,
 }
 
 impl From<ServerProbe> for SiteProbes {
@@ -46,6 +45,7 @@ pub enum Purpose {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastFence {
     pub server_uuid: String,
+    pub incarnation: Incarnation,
     pub epoch: Epoch,
 }
 
@@ -81,6 +81,9 @@ fn choose_source(site: &SiteProbes) -> Result<&ServerProbe, Diagnostic> {
     let is_rival = |other: &&ServerProbe| other.server_uuid != best.server_uuid && takes_writes(site, other);
     if let Some(rival) = site.answered.iter().find(is_rival) {
         return Err(refusal::two_sources(best, rival));
+    }
+    if site.is_list && best.omits_replicated {
+        return Err(refusal::omits_replicated(best));
     }
     match &site.refusal {
         // That server may be the primary, whose writes the job would miss while it looks up to date.
@@ -128,12 +131,18 @@ fn choose_target<'a>(
     meta_schema: &str,
     last: Option<&LastFence>,
 ) -> Result<&'a ServerProbe, Diagnostic> {
-    // A server without the job's row, such as one that is being rebuilt, cannot have taken over from one that has it.
-    let has_begun = site.answered.iter().any(|server| server.fences.contains_key(job));
+    // A server without the job's current row, such as one that is being rebuilt, cannot have taken over from one that has it, unless
+    // that one follows it.
+    let incarnation = |server: &ServerProbe| server.fences.get(job).map(|fence| fence.incarnation);
+    let latest = site.answered.iter().filter_map(incarnation).max();
+    let has_progress = |server: &ServerProbe| {
+        let mut holders = site.answered.iter().filter(|other| incarnation(other) == latest);
+        holders.any(|holder| holder.server_uuid == server.server_uuid || holder.follows(server))
+    };
     let heads = site
         .answered
         .iter()
-        .filter(|server| is_head(site, server, job) && (server.fences.contains_key(job) || !has_begun))
+        .filter(|server| is_head(site, server, job) && has_progress(server))
         .unique_by(|server| &server.server_uuid);
     let (former, mut heads): (Vec<_>, Vec<_>) = heads.partition(|server| is_former_primary(site, server, job, last));
     heads.sort_by_key(|server| {
@@ -199,6 +208,7 @@ pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, job: &J
         return false;
     };
     let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(job));
-    recorded.any(|fence| fence.server_uuid != own.server_uuid && fence.epoch > own.epoch)
-        || last.is_some_and(|last| last.server_uuid != own.server_uuid && last.epoch >= own.epoch)
+    let own_age = (own.incarnation, own.epoch);
+    recorded.any(|fence| fence.server_uuid != own.server_uuid && (fence.incarnation, fence.epoch) > own_age)
+        || last.is_some_and(|last| last.server_uuid != own.server_uuid && (last.incarnation, last.epoch) >= own_age)
 }

@@ -12,4 +12,4 @@ mod warning;
 
 pub use choice::{LastFence, Purpose, SiteProbes, choose, is_superseded};
 pub use probe::{Channel, FenceServer, GroupMember, Membership, ServerProbe, ServerRole};
-pub use warning::{lost_commits, source_warning, target_warnings};
+pub use warning::{is_urgent, lost_commits, source_warning, standby_flaw, target_warnings};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cutover::WriteMode;
-use crate::ids::{Epoch, JobName};
+use crate::ids::{Epoch, Incarnation, JobName};
 use crate::stream::TransactionSet;
 
 /// `read_only` is not a role, because a whole standby site is read-only.
@@ -43,6 +43,8 @@ pub struct ServerProbe {
     pub membership: Membership,
     /// The asynchronous channels.
     pub channels: Vec<Channel>,
+    /// Whether this is a MariaDB server without `log_slave_updates`. Unlike MySQL, it would skip the unlogged transactions silently.
+    pub omits_replicated: bool,
     /// The `GRANT` statement that the account needs to learn the server's role.
     pub missing_grant: Option<String>,
     /// Empty unless the server is compared with others.
@@ -88,6 +90,7 @@ pub struct Channel {
     pub is_started: bool,
     pub is_connected: bool,
     pub is_applying: bool,
+    pub has_filters: bool,
     /// The applier is running, and has not finished the relay log.
     pub has_backlog: bool,
 }
@@ -96,6 +99,7 @@ pub struct Channel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceServer {
     pub server_uuid: String,
+    pub incarnation: Incarnation,
     pub epoch: Epoch,
     /// Whether the site is meant to be read-only for applications.
     pub is_standby: bool,

@@ -42,9 +42,10 @@ fn no_primary(site: &SiteProbes, fix: Action) -> Diagnostic {
     let found = site.answered.iter().map(describe).join(", ");
     match (&site.answered[..], &site.refusal) {
         ([only], _) if !site.is_list => of_server(ErrorCode::NoPrimary, only, found, fix),
+        ([], Some(reason)) => reason.clone(),
         (_, Some(reason)) => {
-            let sentence = redactable!("no primary: {found}, and {}", reason);
-            Diagnostic::stating(ErrorCode::NoPrimary, "hosts", sentence, MAKE_VALID)
+            let sentence = redactable!("no primary: {found}, and {}", &reason.found);
+            Diagnostic::stating(ErrorCode::NoPrimary, "hosts", sentence, reason.fix.clone())
         }
         (_, None) => Diagnostic::stating(
             ErrorCode::NoPrimary,
@@ -54,9 +55,6 @@ fn no_primary(site: &SiteProbes, fix: Action) -> Diagnostic {
         ),
     }
 }
-
-const MAKE_VALID: &str =
-    "make sure that the job's account and secret are valid for every server in `hosts`; `peer check` shows what is missing";
 
 pub(super) fn no_source(site: &SiteProbes) -> Diagnostic {
     no_primary(site, "bring the member back into its group".into())
@@ -71,6 +69,11 @@ pub(super) fn no_target(site: &SiteProbes, job: &JobName, meta_schema: &str) -> 
         Action::manual("only if this replica is meant to receive the job's writes too")
             .then(Action::sql(amend_fence(job, meta_schema, "allows_channels = 1")))
             .note("Otherwise name its primary in `hosts`.")
+    } else if !site.is_list && has_role(ServerRole::Replica) {
+        "if this server has been promoted, run STOP REPLICA and RESET REPLICA ALL on it; otherwise make the job's address lead to the primary"
+            .into()
+    } else if has_role(ServerRole::Standalone) {
+        Action::manual("if the server that lacks the progress is the primary, make the others its replicas, or shut them down")
     } else if has_role(ServerRole::Replica) {
         "if a replica has been promoted, run STOP REPLICA and RESET REPLICA ALL on it".into()
     } else {
@@ -83,6 +86,16 @@ pub(super) fn multi_primary(member: &ServerProbe) -> Diagnostic {
     let fix =
         Action::sql("SELECT group_replication_switch_to_single_primary_mode()").note("Run this on any member of the group.");
     of_server(ErrorCode::MultiPrimaryGroup, member, describe(member), fix)
+}
+
+pub(super) fn omits_replicated(server: &ServerProbe) -> Diagnostic {
+    let sentence = format!(
+        "{} has log_slave_updates = OFF, so after a failover its binary log lacks what it has replicated",
+        server.address
+    );
+    let fix = Action::manual("restart every server in `hosts` with log_slave_updates = ON")
+        .note("If the source has already failed over, also run `peer resync`.");
+    of_server(ErrorCode::UnloggedReplication, server, sentence, fix)
 }
 
 /// Lists the transactions that only one of the two servers has.
@@ -120,9 +133,9 @@ pub(super) fn two_targets(one: &ServerProbe, other: &ServerProbe) -> Diagnostic 
     Diagnostic::stating(ErrorCode::SeveralPrimaries, "hosts", sentence, fix)
 }
 
-pub(super) fn unasked(best: &ServerProbe, reason: &Redactable) -> Diagnostic {
-    let sentence = redactable!("{} is read-only, and {}", Redactable::from(&best.address), reason);
-    Diagnostic::stating(ErrorCode::SourceFailover, "hosts", sentence, MAKE_VALID)
+pub(super) fn unasked(best: &ServerProbe, reason: &Diagnostic) -> Diagnostic {
+    let sentence = redactable!("{} is read-only, and {}", Redactable::from(&best.address), &reason.found);
+    Diagnostic::stating(ErrorCode::SourceFailover, "hosts", sentence, reason.fix.clone())
 }
 
 pub(super) fn former_primary(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Diagnostic {

@@ -1,7 +1,8 @@
 use super::*;
 use crate::cutover::WriteMode::{self, Open, ReadOnly, SuperReadOnly};
+use crate::diagnostic::Diagnostic;
 use crate::diagnostic::ErrorCode::{self, MultiPrimaryGroup, NoPrimary, SeveralPrimaries, SourceFailover};
-use crate::ids::{Epoch, JobName};
+use crate::ids::{Epoch, Incarnation, JobName};
 use crate::stream::TransactionSet;
 
 fn job() -> JobName {
@@ -29,6 +30,7 @@ fn with_channel(mut server: ServerProbe, source_id: u32, edit: fn(&mut Channel))
         is_started: true,
         is_connected: true,
         is_applying: true,
+        has_filters: false,
         has_backlog: false,
     };
     edit(&mut channel);
@@ -71,6 +73,7 @@ fn galera(id: u32, is_synchronized: bool) -> ServerProbe {
 fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> ServerProbe {
     let fence = FenceServer {
         server_uuid: format!("uuid{on}"),
+        incarnation: Incarnation(2),
         epoch: Epoch(epoch),
         is_standby,
         allows_channels: false,
@@ -182,7 +185,7 @@ fn read_only_source_site_is_read_where_its_replicas_read() {
 #[test]
 fn replica_is_not_read_while_another_server_refuses_the_login() {
     let site = |server| SiteProbes {
-        refusal: Some("denied".into()),
+        refusal: Some(Diagnostic::stating(NoPrimary, "db3", "denied", "create the account")),
         ..list([server])
     };
     assert_eq!(read(site(replica(2, ReadOnly, 1))), Err(SourceFailover));
@@ -286,12 +289,62 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
         meta_schema: "peer_meta".into(),
         last: Some(LastFence {
             server_uuid: format!("uuid{server}"),
+            incarnation: Incarnation(2),
             epoch: Epoch(epoch),
         }),
     };
     let alone = former.into();
     assert_eq!(chosen(&alone, &after(2, 5)), Err(NoPrimary));
     assert_eq!((chosen(&alone, &after(1, 5)), chosen(&alone, &after(2, 3))), (Ok(1), Ok(1)));
+}
+
+#[test]
+fn row_of_an_earlier_incarnation_is_no_claim() {
+    for named in [1, 2] {
+        let mut returned = fenced(server(1, Open), named, 9, false);
+        returned
+            .fences
+            .values_mut()
+            .for_each(|fence| fence.incarnation = Incarnation(1));
+        assert_eq!(write(list([returned, fenced(server(2, ReadOnly), 2, 1, true)])), Ok(2));
+    }
+}
+
+#[test]
+fn server_without_the_progress_is_the_primary_if_the_others_follow_it() {
+    assert_eq!(
+        write(list([fenced(replica(1, ReadOnly, 2), 1, 1, false), server(2, Open)])),
+        Ok(2)
+    );
+}
+
+#[test]
+fn listed_mariadb_source_must_log_what_it_replicates() {
+    let source = ServerProbe {
+        omits_replicated: true,
+        ..server(1, Open)
+    };
+    assert_eq!(
+        (read(source.clone()), read(list([source]))),
+        (Ok(1), Err(ErrorCode::UnloggedReplication))
+    );
+}
+
+#[test]
+fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
+    assert_eq!(
+        [replica(2, ReadOnly, 1), member(2, SuperReadOnly, &ONLINE)].map(|fit| standby_flaw(&fit)),
+        [None; 2]
+    );
+    for unfit in [
+        server(2, ReadOnly),
+        replica(2, Open, 1),
+        with_channel(server(2, ReadOnly), 1, stopped),
+        with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true),
+        member(2, SuperReadOnly, &["ERROR"]),
+    ] {
+        assert!(standby_flaw(&unfit).is_some(), "{unfit:?}");
+    }
 }
 
 #[test]

@@ -9,6 +9,11 @@ use crate::topology::refusal::{amend_fence, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
 
+/// Whether a warning is about the servers as they are now, and not about what a later failover could do.
+pub fn is_urgent(code: ErrorCode) -> bool {
+    !matches!(code, ErrorCode::RoleUnknown | ErrorCode::UnfitStandby)
+}
+
 /// Returns the warnings about the server that a job writes to, most urgent first. `site` is empty if the job names one server.
 pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, meta_schema: &str) -> Vec<Diagnostic> {
     let mut warnings = Vec::new();
@@ -32,8 +37,38 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         .iter()
         .filter(|server| is_former_primary(site, server, job, None));
     warnings.extend(former.filter_map(|server| stranded(server, primary?)));
+    let others = site
+        .answered
+        .iter()
+        .filter(|server| server.server_uuid != current.server_uuid);
+    warnings.extend(others.filter_map(|standby| {
+        let (finding, fix) = standby_flaw(standby)?;
+        let sentence = format!("the standby {} could not take over: {finding}", standby.address);
+        Some(of_server(ErrorCode::UnfitStandby, standby, sentence, fix))
+    }));
     warnings.extend(unknown_role(current, Side::Target));
     warnings
+}
+
+/// Returns why a listed server that is not the primary would lack or add rows after a failover, and the fix.
+pub fn standby_flaw(standby: &ServerProbe) -> Option<(&'static str, &'static str)> {
+    let is_running = |channel: &Channel| channel.is_connected && channel.is_applying;
+    Some(match standby.role() {
+        ServerRole::Standalone => (
+            "it does not replicate from the primary",
+            "make it a replica of the primary, or remove it from `hosts`",
+        ),
+        ServerRole::Offline => ("it is not online in its group", "bring it back into its group"),
+        ServerRole::Replica if standby.channels.iter().any(|channel| channel.has_filters) => (
+            "it has replication filters, and so may lack rows",
+            "rebuild it without filters, or remove it from `hosts`",
+        ),
+        ServerRole::Replica if !standby.channels.iter().any(is_running) => {
+            ("its replication is not running", "repair its replication")
+        }
+        ServerRole::Replica if standby.accepts_writes() => ("it accepts writes", "run SET GLOBAL read_only = ON on it"),
+        _ => return None,
+    })
 }
 
 fn stranded(former: &ServerProbe, primary: &ServerProbe) -> Option<Diagnostic> {

@@ -9,6 +9,7 @@ use peer_replication::job::advice::REPLACES_ROWS;
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::redactable;
+use peer_replication::topology::is_urgent;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::inspect::explain::title;
@@ -131,7 +132,7 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
         .or_else(|| busy(view).filter(|_| is_behind))
         .or_else(|| slow(view))
         .or_else(|| view.stale.as_ref().map(Problem::from))
-        .or_else(|| site_warning(view, |code| code != ErrorCode::RoleUnknown))
+        .or_else(|| site_warning(view, is_urgent))
         .or_else(|| differing(view))
         .or_else(|| held_by_operator(view))
         .or_else(|| switching(view))
@@ -187,7 +188,7 @@ fn switched(view: &StatusView) -> Option<Problem> {
     if let Some(breach) = &view.source_breach {
         let fix = Action::sql("SET GLOBAL read_only = ON")
             .on(Side::Source)
-            .note("`peer explain PEER2072` says how to recover the writes.");
+            .note("If that server has become the primary, purge this job instead. `peer explain PEER2072` says how to recover the writes.");
         return Some(Problem::coded(ErrorCode::ClosedSourceWritten, breach, fix));
     }
     let is_retired = view.health.situation == JobSituation::Stopped && view.switched_to.is_some();

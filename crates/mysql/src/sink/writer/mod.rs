@@ -53,7 +53,7 @@ impl<'a> TransactionWriter<'a> {
         match self.resolver().try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
             // The target logs whole rows, so the size of a group there is unknown until it commits.
-            Err(GroupFailure::Commit(error)) if error.is_refused_by_group() => {
+            Err(GroupFailure::Other(error)) if error.is_refused_by_group() => {
                 if group.parts.iter().all(|part| part.gtid == group.parts[0].gtid) {
                     return Err(error);
                 }

@@ -83,6 +83,17 @@ pub(crate) async fn purged(session: &mut Session, form: PositionForm) -> Result<
     }
 }
 
+/// Returns the transactions after `applied` that a MariaDB server has replicated without logging them. MySQL counts those as purged.
+pub(crate) async fn unlogged(session: &mut Session, applied: &TransactionSet) -> Result<TransactionSet, Error> {
+    if applied.form() != Some(PositionForm::Domains) {
+        return Ok(TransactionSet::default());
+    }
+    let sql = "SELECT @@GLOBAL.gtid_slave_pos FROM DUAL WHERE NOT @@GLOBAL.log_slave_updates";
+    let text = session.first::<String>(sql).await?.unwrap_or_default();
+    let logged = executed(session, PositionForm::Domains).await?;
+    Ok(parse_set(session, &text)?.subtract(&logged).ending_between(applied, &logged))
+}
+
 /// Returns the position in file form for a binlog file and offset.
 pub(crate) fn before(session: &Session, place: &BinlogPosition) -> Result<TransactionSet, Error> {
     TransactionSet::before(place).map_err(|error| {
