@@ -11,7 +11,7 @@ use peer_schema::printable::one_line;
 use crate::cli::database_url::{ChosenBy, DatabaseUrl};
 use crate::cli::login;
 use crate::cli::output::is_confirmed;
-use crate::cli::site_login::{ServerLogin, SiteLogin};
+use crate::cli::site_login::{AdminSession, SiteLogin};
 use crate::commands::arguments::AdminLogin;
 use crate::commands::error::CommandError;
 use crate::telemetry::terminal;
@@ -61,7 +61,7 @@ impl SecretBinding {
     }
 
     /// Adds the certificates of a group's or cluster's other members, if `server` is a proxy that passes TLS through to them.
-    async fn add_members(&mut self, server: &ServerLogin, secret: &str) {
+    async fn add_members(&mut self, server: &AdminSession, secret: &str) {
         let members = server.probe.member_addresses();
         let proxy = &server.probe.address;
         let Some(shown) = server

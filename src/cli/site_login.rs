@@ -13,7 +13,7 @@ use crate::cli::administrator;
 use crate::commands::arguments::AdminLogin;
 use crate::commands::error::CommandError;
 
-pub(super) struct ServerLogin {
+pub(super) struct AdminSession {
     pub database: Database,
     pub session: Session,
     pub probe: ServerProbe,
@@ -21,7 +21,7 @@ pub(super) struct ServerLogin {
 
 pub(super) struct SiteLogin {
     /// The servers that have answered. There is at least one.
-    pub servers: Vec<ServerLogin>,
+    pub servers: Vec<AdminSession>,
     /// The addresses of the others.
     pub unreachable: Vec<String>,
     task: Task,
@@ -51,7 +51,7 @@ impl SiteLogin {
                     let probe = topology::probe(&mut session, &site.purpose)
                         .await
                         .map_err(CommandError::failed)?;
-                    site.servers.push(ServerLogin {
+                    site.servers.push(AdminSession {
                         database,
                         session,
                         probe,
@@ -81,6 +81,7 @@ impl SiteLogin {
     pub(super) fn primary(&self) -> Result<usize, Diagnostic> {
         let site = SiteProbes {
             answered: self.servers.iter().map(|server| server.probe.clone()).collect(),
+            silent: self.unreachable.clone(),
             is_list: self.servers.len() + self.unreachable.len() > 1,
             refusal: None,
         };

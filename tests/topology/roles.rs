@@ -211,7 +211,7 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn peer2065_standby_that_filters_or_hangs_is_reported_and_does_not_stop_the_job() {
+fn p21_standby_that_filters_or_hangs_is_reported_and_does_not_stop_the_job() {
     let drill = Drill::start(
         "unfit",
         Site::single("old", MARIADB),
@@ -268,10 +268,13 @@ fn p1_mariadb_source_that_has_not_logged_replicated_rows_stops_the_job() {
     );
     await_sql(first, &Drill::mark(site), "1");
     site.promote(first);
-    let later = Drill::mark(site);
     drill.run(NEW, &["resume", "shop"]);
-    drill.await_status("the job fails", |status| status["problem"].to_string().contains("purged"));
-    assert_eq!(sql(drill.target.primary(), &later), "0");
+    let status = drill.await_status("the job fails", |status| {
+        status["problem"].to_string().contains("without logging")
+    });
+    sql(first, &fix_sql(&status["problem"])[0]);
+    drill.run(NEW, &["resync", "shop", "--yes"]);
+    drill.await_equal();
 }
 
 #[test]

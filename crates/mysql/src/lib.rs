@@ -33,7 +33,6 @@ mod driver_proxy;
 pub mod error;
 pub mod error_fix;
 pub mod expiry;
-mod external_proxy;
 pub mod flavor;
 pub mod grants;
 pub mod group_primaries;

@@ -113,7 +113,8 @@ mod tests {
     }
 
     /// `require_support` sees only members. A peer of format 5 that joins later would still ignore a new key. That is harmless
-    /// for these keys, which only permit what such a peer does anyway, or limit what it never does.
+    /// for these keys, which only permit what such a peer does anyway, or limit what it never does. It cannot read a job with
+    /// `sink.hosts` at all, because that lacks `sink.host`.
     #[test]
     fn no_key_exists_that_a_late_peer_must_not_ignore() {
         let keys = uncommon(known_settings())
@@ -123,6 +124,7 @@ mod tests {
             keys.collect_vec(),
             [
                 "accept",
+                "sink.hosts",
                 "sink[kafka].auto_resync_rows",
                 "sink[kafka].missing_deletes",
                 "sink[kafka].on_ddl"

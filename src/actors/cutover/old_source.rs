@@ -11,10 +11,10 @@ use peer_cluster::job_table::{JobRecord, Register};
 use peer_mysql::cutover::closed_source;
 use peer_mysql::source::binlog::ReaderOptions;
 use peer_replication::cutover::failback::failback_name;
-use peer_replication::cutover::{ServerCommand, SourceViolation};
+use peer_replication::cutover::{ServerCommand, ServerReply, SourceViolation};
 use peer_replication::job::Task;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::topology::ServerRole;
+use peer_replication::topology::{ServerProbe, ServerRole};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
@@ -45,36 +45,27 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
     let ask = async |server: Option<(String, u16)>, order| {
         remote_server::answer(peer, job, Task::Source, server.as_ref(), &order).await
     };
-    // A member that restarts outside its group is writable, although it is never chosen.
-    let lock_stray = async |server: DatabaseSpec| {
-        let address = Some((server.host, server.port));
-        let probe = ask(address.clone(), ServerCommand::Inspect).await.ok()?.probe?;
-        let is_stray = probe.accepts_writes() && probe.role() == ServerRole::Offline;
-        ask(Some(address.filter(|_| is_stray)?), ServerCommand::Demote(cutover.terms()))
-            .await
-            .ok()
-    };
+    let inspect = async |server: DatabaseSpec| ask(Some((server.host, server.port)), ServerCommand::Inspect).await.ok();
     let listed = record.job_spec().map(|spec| spec.source.servers());
     let listed = listed.filter(|servers| servers.len() > 1).unwrap_or_default();
-    let mut has_stand_in = false;
     while let Some(current) = peer.record(job).filter(|current| is_lost(current, cutover)) {
-        let strays = join_all(listed.iter().cloned().map(&lock_stray));
-        if let (Ok(mut reply), _) = tokio::join!(ask(None, ServerCommand::Inspect), strays) {
+        let each = join_all(listed.iter().cloned().map(&inspect));
+        let (chosen, each) = tokio::join!(ask(None, ServerCommand::Inspect), each);
+        // Servers that restart outside their group, or that all claim to be the primary, are writable although none is chosen.
+        let is_stray = |server: &&ServerReply| server.is_writable && (chosen.is_err() || has_role(server, ServerRole::Offline));
+        for stray in each.iter().flatten().filter(is_stray) {
+            if let Err(error) = ask(Some(stray.address.clone()), ServerCommand::Demote(cutover.terms())).await {
+                debug!(%job, %error, "cannot make a server of the old source read-only");
+            }
+        }
+        if let Ok(mut reply) = chosen {
             let known = OldSource::of(&current);
             let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
-            // Outside a group, a read-only primary cannot be told from a replica that has been detached.
-            let is_elected = reply.probe.as_ref().is_some_and(|probe| probe.role() == ServerRole::Primary);
-            // A replica may return first, or writable. It stands in only until its primary is found.
-            let is_replica = reply
-                .probe
-                .iter()
-                .flat_map(|probe| &probe.channels)
-                .any(|channel| channel.is_started);
-            let is_primary = !is_replica && (reply.is_writable || is_elected || has_stand_in);
-            if known.is_none() || is_primary {
-                has_stand_in = is_replica;
-            }
-            if let Some(mut promotion) = moved.filter(|_| is_primary || known.is_none()) {
+            let has_moved = |promotion: &Cutover| {
+                let recorded = each.iter().flatten().find(|server| server.address == promotion.source);
+                known.is_none() || replaces(&reply, recorded)
+            };
+            if let Some(mut promotion) = moved.filter(has_moved) {
                 promotion.source = reply.address.clone();
                 promotion.revision = promotion.revision.saturating_add(1);
                 drop(peer.jobs().publish(job, promotion.publication(record.incarnation)).await);
@@ -97,6 +88,20 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
         }
         sleep(RETURN_INTERVAL).await;
     }
+}
+
+fn has_role(server: &ServerReply, role: ServerRole) -> bool {
+    server.probe.as_ref().is_some_and(|probe| probe.role() == role)
+}
+
+/// Whether `chosen` is the old site's primary, and not the `recorded` server. Outside a group, a read-only primary cannot be told from a
+/// replica that has been detached, so it replaces only a replica that had returned first.
+fn replaces(chosen: &ServerReply, recorded: Option<&ServerReply>) -> bool {
+    let is_following = chosen.probe.as_ref().and_then(ServerProbe::has_started_channel) == Some(true);
+    let has_stand_in = recorded.is_some_and(|recorded| has_role(recorded, ServerRole::Replica));
+    chosen.is_writable && !is_following
+        || has_role(chosen, ServerRole::Primary)
+        || has_stand_in && has_role(chosen, ServerRole::Standalone)
 }
 
 fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {

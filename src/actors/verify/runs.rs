@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actors::requests::remote_server::RemoteServer;
 use peer_cluster::cutover::Cutover;
 use peer_cluster::job_table::{HoldKind, JobRecord};
 use peer_cluster::membership::member::require_link;
@@ -22,7 +21,7 @@ use peer_mysql::preflight::add_omitted_tables;
 use peer_mysql::sink::refresh_contracts;
 use peer_mysql::source::binlog::positions;
 use peer_mysql::source::{session, tables};
-use peer_mysql::topology;
+use peer_mysql::topology::{self, ServerSet};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::verify::export;
 use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
@@ -165,8 +164,13 @@ async fn read_source(
     table: &TableSchema,
     rows: &RowsRequest,
 ) -> Result<RowsResponse, Error> {
-    let server = peer.me().connector().database(&spec.database(Task::Source).at(server));
-    credentials::permit(peer.me().connector(), spec, Task::Source)?;
+    let connector = peer.me().connector();
+    credentials::permit(connector, spec, Task::Source)?;
+    let server = if !spec.source.standbys.is_empty() && is_held(peer, spec) {
+        ServerSet::source(connector, &spec.source).choose().await?
+    } else {
+        connector.database(&spec.database(Task::Source).at(server))
+    };
     if !matches!(rows, RowsRequest::TableNames | RowsRequest::Definitions) {
         credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
         let policy = credentials::source_policy(peer.me().connector(), spec)?;
@@ -500,15 +504,16 @@ pub(super) async fn compare_all(args: VerifyArgs, target: &ComparedTarget, job: 
     Ok(())
 }
 
+/// A job with a hold streams from no server, so the peer that reads the source chooses one.
+fn is_held(peer: &PeerHandle, spec: &JobSpec) -> bool {
+    peer.record(&spec.name).is_some_and(|record| !record.holds.is_empty())
+}
+
 /// Returns the server in `hosts` that the job currently streams from, or `None` if there is none. The comparison must read from
 /// that server, because the others may be further behind than the target.
 async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSpec> {
-    if spec.source.standbys.is_empty() {
+    if spec.source.standbys.is_empty() || is_held(peer, spec) {
         return Some(spec.source.endpoint.clone());
-    }
-    if peer.record(&spec.name).is_some_and(|record| !record.holds.is_empty()) {
-        let chosen = RemoteServer::new(peer, spec, Task::Source).inspect().await.ok()?;
-        return Some(spec.source.endpoint.at(&chosen.address));
     }
     let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
     let read = peer.reports().ask(&spec.name, &sink.source?).await?.source?.server?;

@@ -144,9 +144,9 @@ pub fn object_notes(record: &JobRecord, spec: &JobSpec) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use peer_replication::cutover::WriteMode;
     use peer_replication::fixtures::spec;
-    use peer_replication::topology::{Channel, Membership};
+    use peer_replication::topology::WriteMode;
+    use peer_replication::topology::{Channel, GroupMembership};
     use peer_schema::sql::name::TableName;
     use peer_schema::table::RowKind;
 
@@ -169,20 +169,20 @@ mod tests {
                 is_connected,
                 ..Channel::default()
             };
-            hazard(Membership::None, vec![channel])
+            hazard(GroupMembership::None, vec![channel])
         };
         assert_eq!((replica(true, true), replica(false, false)), (None, None));
         assert!(replica(true, false).unwrap().contains("cannot reach its primary"));
         assert!(
-            hazard(Membership::None, Vec::new())
+            hazard(GroupMembership::None, Vec::new())
                 .unwrap()
                 .contains("reachable and read-only")
         );
-        let offline = Membership::Group {
+        let offline = GroupMembership::Group {
             is_single_primary: true,
             members: Vec::new(),
         };
-        let galera = Membership::Galera {
+        let galera = GroupMembership::Galera {
             cluster: "c".into(),
             is_synchronized: true,
             nodes: vec!["db1".into(), "db2".into()],

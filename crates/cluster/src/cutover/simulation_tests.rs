@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
+use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess};
 use peer_replication::ids::{Incarnation, JobName, NodeId};
 use peer_replication::stream::TransactionSet;
+use peer_replication::topology::WriteMode;
 use peer_schema::stable_hash::hash64;
 
 use crate::cutover::machine::{CutoverStep, StepOutcome};

@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess, WriteMode};
+use peer_replication::cutover::{CutoverParams, CutoverServer, DecisionRow, ServerChange, WriteAccess};
 use peer_replication::stream::{PositionForm, TransactionSet};
 use peer_replication::topology::ServerProbe;
+use peer_replication::topology::WriteMode;
 use peer_schema::quote;
 
 use crate::activity::{self, Process};

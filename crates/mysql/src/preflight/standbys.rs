@@ -9,14 +9,13 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
-use peer_replication::topology::{Membership, Purpose, ServerProbe, choose, standby_flaw};
+use peer_replication::topology::{GroupMembership, Purpose, ServerProbe, choose, standby_flaw};
 use tokio::time::timeout;
 
 use crate::connector::Database;
 use crate::error::Error;
 use crate::preflight::settings;
 use crate::session::Session;
-use crate::source::binlog::positions;
 use crate::source::session;
 use crate::topology::{self, ProbeDepth};
 
@@ -38,10 +37,11 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
             .map(|server| timeout(INSPECTION_TIMEOUT, inspect(server, spec, task))),
     )
     .await;
+    let listed: Vec<ServerProbe> = answers.iter().flatten().flatten().cloned().collect();
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
-            Ok(Ok(standby)) => compare(primary, &standby).await,
+            Ok(Ok(standby)) => compare(primary, &standby, &listed).await,
             Ok(Err(obstacle)) => Err(obstacle),
             Err(_) => Err((
                 "the server does not respond".into(),
@@ -97,13 +97,13 @@ async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), S
 
 /// Checks how a standby follows the primary. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
-async fn compare(primary: &mut Session, standby: &ServerProbe) -> Result<(), StandbyProblem> {
-    let form = primary.flavor().gtid_form();
-    let executed = positions::executed(primary, form).await;
-    let errant = standby.executed.subtract(&executed.map_err(classify_problem)?);
+async fn compare(primary: &mut Session, standby: &ServerProbe, listed: &[ServerProbe]) -> Result<(), StandbyProblem> {
+    let head = topology::read(primary, &Purpose::Read, ProbeDepth::Comparison).await;
+    let head = head.map_err(classify_problem)?;
+    let errant = standby.executed.subtract(&head.executed);
     // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
-    if errant.is_empty() || standby.membership != Membership::None {
-        let flaw = standby_flaw(standby).filter(|_| standby.server_uuid != primary.server_uuid());
+    if errant.is_empty() || standby.membership != GroupMembership::None {
+        let flaw = standby_flaw(standby, &head, listed);
         return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix.into())));
     }
     let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";

@@ -19,6 +19,7 @@ use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::session::Session;
+use crate::sink::ownership::fence_server;
 use crate::sink::ownership::heartbeats::Tenure;
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
@@ -29,7 +30,7 @@ use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::session_pool::PooledSession;
 use crate::sink::tables::ddl_session;
 use crate::sink::target_server::TargetSpec;
-use crate::topology::{self, fence_server};
+use crate::topology;
 
 /// The current owner of a job, until another owner takes the fence.
 #[derive(Debug)]

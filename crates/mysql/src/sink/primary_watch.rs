@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use peer_flow::sink::{SinkMeter, StallSource};
-use peer_replication::cutover::WriteMode;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
+use peer_replication::topology::WriteMode;
 use peer_replication::topology::{ServerProbe, SiteProbes, choose, target_warnings};
 use tokio::time::Instant;
 use tracing::debug;
 
 use crate::error::Error;
+use crate::sink::ownership::fence_server;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::target_reachability::Reachability;
 use crate::sink::target_server::TargetSpec;
-use crate::topology::{fence_server, refused};
+use crate::topology::refused;
 
 /// A target that stays read-only for this long is a standby. A switchover keeps its old primary read-only for a shorter time.
 const STANDBY_AFTER: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
             {
                 return refused(refusal);
             }
-            let recorded = record_standby(target, &probe, &mut read_only_since).await;
+            let recorded = record_flags(target, &probe, &mut read_only_since).await;
             let recorded = recorded.inspect_err(|error| debug!(%error, "cannot record whether the target is a standby"));
             if !matches!(recorded, Ok(true)) {
                 meter.set_site_warnings(target_warnings(&probe, &site, &target.job().name, &target.sink().meta_schema));
@@ -79,13 +80,16 @@ fn require_chosen(target: &TargetSpec, site: &SiteProbes, own: &str) -> Result<(
     )))
 }
 
-/// Follows what an operator does with `read_only` while the job writes to this server. Returns whether the probe is now outdated.
-async fn record_standby(target: &TargetSpec, probe: &ServerProbe, read_only_since: &mut Option<Instant>) -> Result<bool, Error> {
+/// Follows what an operator does with `read_only` and with the job's grants while the job writes to this server. Returns whether the probe is now outdated.
+async fn record_flags(target: &TargetSpec, probe: &ServerProbe, read_only_since: &mut Option<Instant>) -> Result<bool, Error> {
     let fence = probe.fences.get(&target.job().name);
     let Some(fence) = fence.filter(|fence| fence.server_uuid == probe.server_uuid) else {
         *read_only_since = None;
         return Ok(false);
     };
+    if let (None, Some(has_channel)) = (fence.allows_channels, probe.has_started_channel()) {
+        set_flag(target, "allows_channels", has_channel).await?;
+    }
     let is_standby = match probe.mode {
         WriteMode::ReadOnly => {
             let since = read_only_since.get_or_insert_with(Instant::now);
@@ -100,7 +104,11 @@ async fn record_standby(target: &TargetSpec, probe: &ServerProbe, read_only_sinc
         }
         return Ok(false);
     }
-    let meta = Meta::new(&target.sink().meta_schema);
-    fence_server::set_standby(&mut *target.pool().borrow().await?, &meta, target.job(), is_standby).await?;
+    set_flag(target, "is_standby", is_standby).await?;
     Ok(true)
+}
+
+async fn set_flag(target: &TargetSpec, column: &str, value: bool) -> Result<(), Error> {
+    let meta = Meta::new(&target.sink().meta_schema);
+    fence_server::set_flag(&mut *target.pool().borrow().await?, &meta, target.job(), column, value).await
 }

@@ -11,7 +11,7 @@ use peer_flow::disk::RelayLog;
 use peer_flow::error::FlowError;
 use peer_replication::check::overlap::JobTableInfo;
 use peer_replication::check::{GuardContext, circular};
-use peer_replication::diagnostic::{Action, Remedy, Severity};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Remedy, Severity, Side};
 use peer_replication::job::skip::SKIPS_MAX;
 use peer_replication::job::{DefinitionProgress, JobSpec, StartPoint, Task};
 use peer_replication::stream::{
@@ -526,9 +526,18 @@ async fn check_retained(session: &mut Session, applied: &TransactionSet, log: Op
 
 /// Checks that the server has not purged any transaction that the target lacks.
 async fn check_purged(session: &mut Session, applied: &TransactionSet) -> Result<(), Error> {
-    let mut gone = positions::purged(session, session.flavor().form_of(applied)).await?;
-    gone.union(&positions::unlogged(session, applied).await?);
-    let purged = gone.subtract(applied);
+    if !positions::unlogged(session, applied).await?.is_empty() {
+        let fix = Action::sql("SET GLOBAL gtid_slave_pos = ''").on(Side::Source);
+        return Err(Error::refused(Diagnostic::stating(
+            ErrorCode::UnloggedReplication,
+            format!("database {}", session.address()),
+            "the source has replicated transactions without logging them, because log_slave_updates is OFF",
+            fix.then(Remedy::ResyncKeepingPosition),
+        )));
+    }
+    let purged = positions::purged(session, session.flavor().form_of(applied))
+        .await?
+        .subtract(applied);
     if purged.is_empty() {
         return Ok(());
     }

@@ -5,7 +5,7 @@ pub(crate) mod fence_server;
 mod probe;
 mod server_set;
 
-pub(crate) use probe::{ProbeDepth, channel_rows, read};
+pub(crate) use probe::{ProbeDepth, channel_rows, read, refused};
 pub use probe::{probe, require};
+pub(crate) use server_set::PROBE_INTERVAL;
 pub use server_set::ServerSet;
-pub(crate) use server_set::{PROBE_INTERVAL, refused};

@@ -1,16 +1,16 @@
 //! The one probe of a server's role.
 
 use peer_replication::check::{CHANNEL_PRIVILEGES, GROUP_MEMBERS};
-use peer_replication::cutover::WriteMode;
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{address, format_address};
-use peer_replication::topology::{Channel, GroupMember, Membership, Purpose, ServerProbe, choose};
+use peer_replication::topology::WriteMode;
+use peer_replication::topology::{Channel, GroupMember, GroupMembership, Purpose, ServerProbe, choose};
 
 use crate::error::Error;
 use crate::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::positions;
 use crate::topology::fence_server;
-use crate::topology::server_set::refused;
 use crate::wide_query::TextRow;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,14 @@ pub async fn probe(session: &mut Session, purpose: &Purpose) -> Result<ServerPro
 pub async fn require(session: &mut Session, purpose: &Purpose) -> Result<ServerProbe, Error> {
     let site = probe(session, purpose).await?.into();
     choose(&site, purpose).cloned().map_err(refused)
+}
+
+/// Wraps a refusal of `choose`. The job keeps probing unless the topology is unsupported.
+pub(crate) fn refused(refusal: Diagnostic) -> Error {
+    match refusal.code {
+        ErrorCode::MultiPrimaryGroup | ErrorCode::UnloggedReplication => Error::refused(refusal),
+        _ => Error::Failover(Box::new(refusal)),
+    }
 }
 
 pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeDepth) -> Result<ServerProbe, Error> {
@@ -115,17 +123,17 @@ async fn read_group(session: &mut Session, probe: &mut ServerProbe) -> Result<()
             state,
             is_primary,
         });
-    probe.membership = Membership::Group {
+    probe.membership = GroupMembership::Group {
         is_single_primary,
         members: members.collect(),
     };
     Ok(())
 }
 
-async fn read_galera(session: &mut Session) -> Result<Membership, Error> {
+async fn read_galera(session: &mut Session) -> Result<GroupMembership, Error> {
     // MariaDB always has the plugin.
     if session.first("SELECT @@wsrep_provider <> 'none' AND @@wsrep_on").await? != Some(true) {
-        return Ok(Membership::None);
+        return Ok(GroupMembership::None);
     }
     let status: TextRow = session
         .rows::<(String, String)>("SHOW STATUS LIKE 'wsrep%'")
@@ -135,7 +143,7 @@ async fn read_galera(session: &mut Session) -> Result<Membership, Error> {
     let value = |name| text(&status, name);
     // A donor, such as the only node while another one joins, still accepts writes.
     let is_current = matches!(value("wsrep_local_state_comment"), "Synced" | "Donor/Desynced" | "Joined");
-    Ok(Membership::Galera {
+    Ok(GroupMembership::Galera {
         cluster: value("wsrep_cluster_state_uuid").to_owned(),
         is_synchronized: is_current && value("wsrep_cluster_status") == "Primary" && value("wsrep_ready") == "ON",
         nodes: value("wsrep_incoming_addresses").split(',').map(str::to_owned).collect(),

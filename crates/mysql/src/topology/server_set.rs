@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
+use peer_replication::diagnostic::{Action, Diagnostic};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::{DatabaseSpec, address};
 use peer_replication::job::{JobSpec, SourceSpec, Task};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::connector::{Connector, Database};
 use crate::error::Error;
 use crate::session::Session;
-use crate::topology::probe::{self, ProbeDepth};
+use crate::topology::probe::{self, ProbeDepth, refused};
 
 /// Time allowed for a server in this peer's own site to accept a login and answer the probe. A server that drops packets delays
 /// every choice by this long.
@@ -131,7 +131,9 @@ impl ServerSet {
 
     pub(crate) async fn probe_all(&mut self) -> SiteProbes {
         let probes = join_all(self.servers.iter_mut().map(|server| server.probe(&self.purpose))).await;
+        let silent = self.servers.iter().zip(&probes).filter(|(_, probe)| probe.is_none());
         SiteProbes {
+            silent: silent.map(|(server, _)| address(&server.database)).collect(),
             answered: probes.into_iter().flatten().collect(),
             is_list: self.servers.len() > 1,
             refusal: self
@@ -139,14 +141,6 @@ impl ServerSet {
                 .iter()
                 .find_map(|server| Some(server.refusal.as_ref()?.1.clone())),
         }
-    }
-}
-
-/// Wraps a refusal of `choose`. The job keeps probing unless the topology is unsupported.
-pub(crate) fn refused(refusal: Diagnostic) -> Error {
-    match refusal.code {
-        ErrorCode::MultiPrimaryGroup | ErrorCode::UnloggedReplication => Error::refused(refusal),
-        _ => Error::Failover(Box::new(refusal)),
     }
 }
 

@@ -597,7 +597,8 @@ mod tests {
                 "GRANT SELECT ON `my_shop`.`orders` TO 'repl'@'%'",
                 "GRANT SELECT ON `m`.* TO 'repl'@'%'",
                 "GRANT LOCK TABLES ON `my\\_shop`.* TO 'repl'@'%'",
-                "GRANT USAGE /*M! , SLAVE MONITOR */ ON *.* TO 'repl'@'%'",
+                "GRANT USAGE /*!50700 , REPLICATION CLIENT */ /*M! , SLAVE MONITOR */ ON *.* TO 'repl'@'%'",
+                "GRANT SELECT ON performance_schema.replication_group_members TO 'repl'@'%'",
             ]
         );
         assert!(needed(&grants.target)[2].contains("TRIGGER, EVENT ON `my\\_shop`.* TO "));
@@ -663,9 +664,10 @@ mod tests {
             .collect();
         let safe = [
             "GRANT REPLICATION SLAVE, REPLICATION CLIENT",
-            "GRANT USAGE /*M! , SLAVE MONITOR */",
+            "GRANT USAGE /*!50700 , REPLICATION CLIENT */ /*M! , SLAVE MONITOR */",
             "GRANT USAGE /*!80014 , SESSION_VARIABLES_ADMIN */",
             "GRANT USAGE /*!80018 , REPLICATION_APPLIER */",
+            "GRANT USAGE /*!50700 , REPLICATION CLIENT */ /*M! , SLAVE MONITOR */",
         ];
         assert_eq!(global, safe);
     }

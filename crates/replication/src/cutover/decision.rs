@@ -4,29 +4,8 @@
 //! the same cut-over, harmless. It can neither allow writes on a server that must stay read-only, nor block writes on a server
 //! that is back in use. `peer_mysql::cutover::decision` executes the changes in order, and may crash between any two.
 
-use serde::{Deserialize, Serialize};
-
 use crate::cutover::server_command::CutoverParams;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum WriteMode {
-    #[default]
-    Open,
-    /// Accounts with `CONNECTION_ADMIN` can still write, as can routines with such a definer.
-    ReadOnly,
-    SuperReadOnly,
-}
-
-impl WriteMode {
-    /// `sum` is `read_only + super_read_only`.
-    pub fn from_sum(sum: u8) -> Self {
-        match sum {
-            0 => Self::Open,
-            1 => Self::ReadOnly,
-            _ => Self::SuperReadOnly,
-        }
-    }
-}
+use crate::topology::WriteMode;
 
 /// Who may write to a server, and whether applications may connect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

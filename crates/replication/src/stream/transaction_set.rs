@@ -394,17 +394,17 @@ impl TransactionSet {
         Self { intervals: rest }
     }
 
-    /// Returns the MariaDB sequences of this set that end after `earlier` and before `later`, in the order of their domain.
-    pub fn ending_between(&self, earlier: &Self, later: &Self) -> Self {
-        let end = |set: &Self, wanted: u32| {
+    /// Returns the MariaDB sequences of this set that end after everything that `other` has in their domain, if it has anything there.
+    pub fn ending_after(&self, other: &Self) -> Self {
+        let end = |wanted: u32| {
             let is_wanted = |source: &SourceId| matches!(source, SourceId::Domain { domain, .. } if *domain == wanted);
-            let own = set.sources().filter(|(source, _)| is_wanted(source));
+            let own = other.sources().filter(|(source, _)| is_wanted(source));
             own.filter_map(|(_, intervals)| Some(intervals.last()?.1)).max()
         };
         let mut kept = self.clone();
         kept.intervals.retain(|source, intervals| {
-            let last = intervals.last().map(|interval| interval.1);
-            matches!(source, SourceId::Domain { domain, .. } if end(earlier, *domain) < last && last < end(later, *domain))
+            let is_later = |end| intervals.last().is_some_and(|last| last.1 > end);
+            matches!(source, SourceId::Domain { domain, .. } if end(*domain).is_some_and(is_later))
         });
         kept
     }

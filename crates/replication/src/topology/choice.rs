@@ -4,31 +4,10 @@ use std::cmp::Reverse;
 
 use itertools::Itertools;
 
-use crate::cutover::WriteMode;
 use crate::diagnostic::Diagnostic;
 use crate::ids::{Epoch, Incarnation, JobName};
-use crate::topology::probe::{Channel, Membership, ServerProbe, ServerRole};
+use crate::topology::probe::{Channel, GroupMembership, ServerProbe, ServerRole, SiteProbes, WriteMode};
 use crate::topology::refusal;
-
-/// One round of probes of the servers that a job names for one side.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SiteProbes {
-    /// The servers that answered, in the order of `hosts`.
-    pub answered: Vec<ServerProbe>,
-    /// Whether the job names several servers.
-    pub is_list: bool,
-    /// Why a server that is running could not be asked, such as a refused login.
-    pub refusal: Option<Diagnostic>,
-}
-
-impl From<ServerProbe> for SiteProbes {
-    fn from(only: ServerProbe) -> Self {
-        Self {
-            answered: vec![only],
-            ..Self::default()
-        }
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
@@ -179,18 +158,13 @@ fn choose_target<'a>(
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.
 fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
-    let allows_channels = server.fences.get(job).map(|fence| fence.allows_channels);
-    let is_harmless = |channel: &Channel| {
-        if !site.is_list {
-            return !channel.is_connected || allows_channels != Some(false);
-        }
-        let is_incumbent = server.own_fence(job).is_some();
-        match site.answered.iter().find(|other| channel.is_from(other)) {
-            Some(source) => source.follows(server) || is_incumbent && !channel.is_connected,
-            None if channel.is_connected => is_incumbent && allows_channels == Some(true),
-            // A replica that has lost its primary has not been promoted yet, even if it was never made read-only.
-            None => is_incumbent || !channel.is_started,
-        }
+    let is_incumbent = server.own_fence(job).is_some();
+    let is_harmless = |channel: &Channel| match site.answered.iter().find(|other| channel.is_from(other)) {
+        _ if channel.is_started && server.forbids_channels(job) => false,
+        _ if !site.is_list => true,
+        Some(source) => source.follows(server) || is_incumbent && !channel.is_connected,
+        // A replica that has lost its primary has not been promoted yet, even if it was never made read-only.
+        None => is_incumbent || !channel.is_started,
     };
     match server.role() {
         ServerRole::Standalone | ServerRole::Primary | ServerRole::GaleraNode => true,
@@ -204,7 +178,7 @@ fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
 
 /// Whether the job has written to this server, and later to another one from which this server has not replicated.
 pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, job: &JobName, last: Option<&LastFence>) -> bool {
-    let Some(own) = server.own_fence(job).filter(|_| server.membership == Membership::None) else {
+    let Some(own) = server.own_fence(job).filter(|_| server.membership == GroupMembership::None) else {
         return false;
     };
     let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(job));

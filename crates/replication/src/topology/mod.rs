@@ -10,6 +10,6 @@ mod refusal;
 mod tests;
 mod warning;
 
-pub use choice::{LastFence, Purpose, SiteProbes, choose, is_superseded};
-pub use probe::{Channel, FenceServer, GroupMember, Membership, ServerProbe, ServerRole};
+pub use choice::{LastFence, Purpose, choose, is_superseded};
+pub use probe::{Channel, FenceServer, GroupMember, GroupMembership, ServerProbe, ServerRole, SiteProbes, WriteMode};
 pub use warning::{is_urgent, lost_commits, source_warning, standby_flaw, target_warnings};

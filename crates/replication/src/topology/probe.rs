@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cutover::WriteMode;
+use crate::diagnostic::Diagnostic;
 use crate::ids::{Epoch, Incarnation, JobName};
 use crate::stream::TransactionSet;
 
@@ -33,6 +33,26 @@ pub enum ServerRole {
     Unknown,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum WriteMode {
+    #[default]
+    Open,
+    /// Accounts with `CONNECTION_ADMIN` can still write, as can routines with such a definer.
+    ReadOnly,
+    SuperReadOnly,
+}
+
+impl WriteMode {
+    /// `sum` is `read_only + super_read_only`.
+    pub fn from_sum(sum: u8) -> Self {
+        match sum {
+            0 => Self::Open,
+            1 => Self::ReadOnly,
+            _ => Self::SuperReadOnly,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerProbe {
     /// `HOST:PORT` as the job names it, which may be a proxy.
@@ -40,7 +60,7 @@ pub struct ServerProbe {
     pub server_uuid: String,
     pub server_id: u32,
     pub mode: WriteMode,
-    pub membership: Membership,
+    pub membership: GroupMembership,
     /// The asynchronous channels.
     pub channels: Vec<Channel>,
     /// Whether this is a MariaDB server without `log_slave_updates`. Unlike MySQL, it would skip the unlogged transactions silently.
@@ -54,7 +74,7 @@ pub struct ServerProbe {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Membership {
+pub enum GroupMembership {
     #[default]
     None,
     /// Group Replication is configured. `members` is empty if the account may not list them.
@@ -103,8 +123,30 @@ pub struct FenceServer {
     pub epoch: Epoch,
     /// Whether the site is meant to be read-only for applications.
     pub is_standby: bool,
-    /// Whether the site is meant to replicate from another server while the job writes to it.
-    pub allows_channels: bool,
+    /// Whether the site is meant to replicate from another server while the job writes to it; `None` until the job's account may ask.
+    pub allows_channels: Option<bool>,
+}
+
+/// One round of probes of the servers that a job names for one side.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteProbes {
+    /// The servers that answered, in the order of `hosts`.
+    pub answered: Vec<ServerProbe>,
+    /// The addresses of the others.
+    pub silent: Vec<String>,
+    /// Whether the job names several servers.
+    pub is_list: bool,
+    /// Why a server that is running could not be asked, such as a refused login.
+    pub refusal: Option<Diagnostic>,
+}
+
+impl From<ServerProbe> for SiteProbes {
+    fn from(only: ServerProbe) -> Self {
+        Self {
+            answered: vec![only],
+            ..Self::default()
+        }
+    }
 }
 
 impl Channel {
@@ -119,25 +161,25 @@ impl Channel {
 impl ServerProbe {
     pub fn role(&self) -> ServerRole {
         let role = match &self.membership {
-            Membership::None => ServerRole::Standalone,
-            Membership::Galera {
+            GroupMembership::None => ServerRole::Standalone,
+            GroupMembership::Galera {
                 is_synchronized: true, ..
             } => ServerRole::GaleraNode,
-            Membership::Galera { .. } => ServerRole::Offline,
-            Membership::Group { members, .. } if members.is_empty() && self.missing_grant.is_some() => ServerRole::Unknown,
-            Membership::Group { members, .. } if !self.is_online(members) => ServerRole::Offline,
-            Membership::Group {
+            GroupMembership::Galera { .. } => ServerRole::Offline,
+            GroupMembership::Group { members, .. } if members.is_empty() && self.missing_grant.is_some() => ServerRole::Unknown,
+            GroupMembership::Group { members, .. } if !self.is_online(members) => ServerRole::Offline,
+            GroupMembership::Group {
                 is_single_primary: false,
                 ..
             } => ServerRole::MultiPrimary,
-            Membership::Group { .. }
+            GroupMembership::Group { .. }
                 if self
                     .group_primary()
                     .is_some_and(|primary| primary.server_uuid == self.server_uuid) =>
             {
                 ServerRole::Primary
             }
-            Membership::Group { .. } => ServerRole::Secondary,
+            GroupMembership::Group { .. } => ServerRole::Secondary,
         };
         // A whole group can be the replica of another site.
         let may_be_replica = role == ServerRole::Standalone
@@ -159,7 +201,7 @@ impl ServerProbe {
     }
 
     fn group_primary(&self) -> Option<&GroupMember> {
-        let Membership::Group { members, .. } = &self.membership else {
+        let GroupMembership::Group { members, .. } = &self.membership else {
             return None;
         };
         members.iter().find(|member| member.is_primary && member.state == "ONLINE")
@@ -170,18 +212,24 @@ impl ServerProbe {
         self.mode == WriteMode::Open
     }
 
+    /// Whether a channel is connected or is trying to connect; `None` if the account may not ask.
+    pub fn has_started_channel(&self) -> Option<bool> {
+        let is_started = self.channels.iter().any(|channel| channel.is_started);
+        (is_started || self.missing_grant.is_none()).then_some(is_started)
+    }
+
     pub fn is_in_group(&self) -> bool {
-        matches!(self.membership, Membership::Group { .. })
+        matches!(self.membership, GroupMembership::Group { .. })
     }
 
     pub fn has_galera_peers(&self) -> bool {
-        matches!(&self.membership, Membership::Galera { nodes, .. } if nodes.len() > 1)
+        matches!(&self.membership, GroupMembership::Galera { nodes, .. } if nodes.len() > 1)
     }
 
     /// Whether both are nodes of one Galera cluster, all of which accept writes.
     pub fn is_galera_peer_of(&self, other: &Self) -> bool {
         match (&self.membership, &other.membership) {
-            (Membership::Galera { cluster, .. }, Membership::Galera { cluster: other, .. }) => cluster == other,
+            (GroupMembership::Galera { cluster, .. }, GroupMembership::Galera { cluster: other, .. }) => cluster == other,
             _ => false,
         }
     }
@@ -203,17 +251,17 @@ impl ServerProbe {
     /// Returns the addresses that the members of this server's group or cluster announce.
     pub fn member_addresses(&self) -> Vec<&str> {
         match &self.membership {
-            Membership::None => Vec::new(),
-            Membership::Group { members, .. } => members.iter().map(|member| member.address.as_str()).collect(),
-            Membership::Galera { nodes, .. } => nodes.iter().map(String::as_str).collect(),
+            GroupMembership::None => Vec::new(),
+            GroupMembership::Group { members, .. } => members.iter().map(|member| member.address.as_str()).collect(),
+            GroupMembership::Galera { nodes, .. } => nodes.iter().map(String::as_str).collect(),
         }
     }
 
     /// Whether a statement on `other` reaches this server directly.
     pub fn is_fed_by(&self, other: &Self) -> bool {
         let is_member = match &self.membership {
-            Membership::Group { members, .. } => members.iter().any(|member| member.server_uuid == other.server_uuid),
-            Membership::None | Membership::Galera { .. } => self.is_galera_peer_of(other),
+            GroupMembership::Group { members, .. } => members.iter().any(|member| member.server_uuid == other.server_uuid),
+            GroupMembership::None | GroupMembership::Galera { .. } => self.is_galera_peer_of(other),
         };
         is_member || self.server_uuid == other.server_uuid || self.channels.iter().any(|channel| channel.is_from(other))
     }
@@ -221,6 +269,10 @@ impl ServerProbe {
     pub(super) fn follows(&self, other: &Self) -> bool {
         let is_from_other = |channel: &Channel| channel.is_connected && channel.is_from(other);
         self.channels.iter().any(is_from_other)
+    }
+
+    pub(super) fn forbids_channels(&self, job: &JobName) -> bool {
+        self.fences.get(job).is_some_and(|fence| fence.allows_channels == Some(false))
     }
 
     /// Returns the job's row if, as far as this server knows, the job last took its fence here.

@@ -7,8 +7,7 @@ use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::ids::JobName;
 use crate::redactable;
-use crate::topology::choice::SiteProbes;
-use crate::topology::probe::{ServerProbe, ServerRole};
+use crate::topology::probe::{ServerProbe, ServerRole, SiteProbes};
 
 pub(super) fn of_server(
     code: ErrorCode,
@@ -57,18 +56,23 @@ fn no_primary(site: &SiteProbes, fix: Action) -> Diagnostic {
 }
 
 pub(super) fn no_source(site: &SiteProbes) -> Diagnostic {
-    no_primary(site, "bring the member back into its group".into())
+    // The server that refuses the login may be the primary.
+    (site.refusal.clone()).unwrap_or_else(|| no_primary(site, "bring the member back into its group".into()))
 }
 
 pub(super) fn no_target(site: &SiteProbes, job: &JobName, meta_schema: &str) -> Diagnostic {
     let has_role = |role| site.answered.iter().any(|server| server.role() == role);
+    let is_second_writer = |server: &ServerProbe| {
+        let is_followed = !site.is_list || site.answered.iter().any(|other| other.follows(server));
+        server.role() == ServerRole::Replica && server.accepts_writes() && server.forbids_channels(job) && is_followed
+    };
     let unknown = site.answered.iter().filter(|server| server.role() == ServerRole::Unknown);
     let fix = if let Some(grant) = unknown.filter_map(|server| server.missing_grant.clone()).next() {
         Action::sql(grant).note("Run this on the primary.")
-    } else if !site.is_list && has_role(ServerRole::Replica) && site.answered.iter().all(ServerProbe::accepts_writes) {
+    } else if site.answered.iter().any(is_second_writer) {
         Action::manual("only if this replica is meant to receive the job's writes too")
             .then(Action::sql(amend_fence(job, meta_schema, "allows_channels = 1")))
-            .note("Otherwise name its primary in `hosts`.")
+            .note("If it has been promoted, run STOP REPLICA on it.")
     } else if !site.is_list && has_role(ServerRole::Replica) {
         "if this server has been promoted, run STOP REPLICA and RESET REPLICA ALL on it; otherwise make the job's address lead to the primary"
             .into()

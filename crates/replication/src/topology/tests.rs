@@ -1,9 +1,11 @@
+//! The choice of a server, and the warnings, for each kind of site.
+
 use super::*;
-use crate::cutover::WriteMode::{self, Open, ReadOnly, SuperReadOnly};
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::ErrorCode::{self, MultiPrimaryGroup, NoPrimary, SeveralPrimaries, SourceFailover};
 use crate::ids::{Epoch, Incarnation, JobName};
 use crate::stream::TransactionSet;
+use crate::topology::WriteMode::{self, Open, ReadOnly, SuperReadOnly};
 
 fn job() -> JobName {
     JobName("shop".into())
@@ -51,7 +53,7 @@ fn member(id: u32, mode: WriteMode, states: &[&str]) -> ServerProbe {
         is_primary: number == 1,
     };
     ServerProbe {
-        membership: Membership::Group {
+        membership: GroupMembership::Group {
             is_single_primary: true,
             members: (1..).zip(states).map(member).collect(),
         },
@@ -61,7 +63,7 @@ fn member(id: u32, mode: WriteMode, states: &[&str]) -> ServerProbe {
 
 fn galera(id: u32, is_synchronized: bool) -> ServerProbe {
     ServerProbe {
-        membership: Membership::Galera {
+        membership: GroupMembership::Galera {
             cluster: "c".into(),
             is_synchronized,
             nodes: Vec::new(),
@@ -76,7 +78,7 @@ fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> Ser
         incarnation: Incarnation(2),
         epoch: Epoch(epoch),
         is_standby,
-        allows_channels: false,
+        allows_channels: Some(false),
     };
     server.fences.insert(job(), fence);
     server
@@ -96,7 +98,7 @@ fn list<const N: usize>(servers: [ServerProbe; N]) -> SiteProbes {
     SiteProbes {
         answered: servers.into(),
         is_list: true,
-        refusal: None,
+        ..SiteProbes::default()
     }
 }
 
@@ -148,7 +150,7 @@ fn member_outside_the_majority_is_not_used() {
 #[test]
 fn multi_primary_group_is_refused() {
     let mut server = member(1, Open, &ONLINE);
-    if let Membership::Group { is_single_primary, .. } = &mut server.membership {
+    if let GroupMembership::Group { is_single_primary, .. } = &mut server.membership {
         *is_single_primary = false;
     }
     assert_eq!(
@@ -231,7 +233,12 @@ fn target_that_becomes_a_replica_is_left_even_if_it_stays_writable() {
     let mut demoted = fenced(replica(1, Open, 2), 1, 1, false);
     assert_eq!(write(demoted.clone()), Err(NoPrimary));
     assert_eq!(write(list([demoted.clone()])), Err(NoPrimary));
-    demoted.fences.values_mut().for_each(|fence| fence.allows_channels = true);
+    demoted.channels[0].is_connected = false;
+    assert_eq!(write(demoted.clone()), Err(NoPrimary));
+    demoted
+        .fences
+        .values_mut()
+        .for_each(|fence| fence.allows_channels = Some(true));
     assert_eq!(write(demoted), Ok(1));
 }
 
@@ -332,18 +339,23 @@ fn listed_mariadb_source_must_log_what_it_replicates() {
 
 #[test]
 fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
-    assert_eq!(
-        [replica(2, ReadOnly, 1), member(2, SuperReadOnly, &ONLINE)].map(|fit| standby_flaw(&fit)),
-        [None; 2]
-    );
+    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &[replica(3, ReadOnly, 1), server(4, ReadOnly)]);
+    for fit in [
+        replica(2, ReadOnly, 1),
+        replica(2, ReadOnly, 3),
+        member(2, SuperReadOnly, &ONLINE),
+    ] {
+        assert_eq!(flaw(&fit), None);
+    }
     for unfit in [
+        replica(2, ReadOnly, 4),
         server(2, ReadOnly),
         replica(2, Open, 1),
         with_channel(server(2, ReadOnly), 1, stopped),
         with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true),
         member(2, SuperReadOnly, &["ERROR"]),
     ] {
-        assert!(standby_flaw(&unfit).is_some(), "{unfit:?}");
+        assert!(flaw(&unfit).is_some(), "{unfit:?}");
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use crate::ids::{JobName, Seq};
 use crate::stream::TransactionSet;
-use crate::topology::choice::{SiteProbes, is_former_primary};
-use crate::topology::probe::{Channel, ServerProbe, ServerRole};
+use crate::topology::choice::is_former_primary;
+use crate::topology::probe::{Channel, ServerProbe, ServerRole, SiteProbes};
 use crate::topology::refusal::{amend_fence, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
@@ -37,27 +37,35 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         .iter()
         .filter(|server| is_former_primary(site, server, job, None));
     warnings.extend(former.filter_map(|server| stranded(server, primary?)));
-    let others = site
-        .answered
-        .iter()
-        .filter(|server| server.server_uuid != current.server_uuid);
-    warnings.extend(others.filter_map(|standby| {
-        let (finding, fix) = standby_flaw(standby)?;
-        let sentence = format!("the standby {} could not take over: {finding}", standby.address);
-        Some(of_server(ErrorCode::UnfitStandby, standby, sentence, fix))
+    let unfit = |address: &str, finding: &str, fix: Action| {
+        let sentence = format!("the standby {address} could not take over: {finding}");
+        Diagnostic::stating(ErrorCode::UnfitStandby, format!("database {address}"), sentence, fix).with_server(address)
+    };
+    warnings.extend(site.answered.iter().filter_map(|standby| {
+        let (finding, fix) = standby_flaw(standby, current, &site.answered)?;
+        Some(unfit(&standby.address, finding, fix.into()))
     }));
+    let silent = site.silent.iter().filter(|address| **address != current.address);
+    warnings.extend(silent.map(|address| unfit(address, "the job cannot log in to it", Action::job_command("check", &[]))));
     warnings.extend(unknown_role(current, Side::Target));
     warnings
 }
 
-/// Returns why a listed server that is not the primary would lack or add rows after a failover, and the fix.
-pub fn standby_flaw(standby: &ServerProbe) -> Option<(&'static str, &'static str)> {
+/// Returns why a listed server would lack or add rows if it took over from `primary`, and the fix. It may follow one of the `listed`.
+pub fn standby_flaw(
+    standby: &ServerProbe,
+    primary: &ServerProbe,
+    listed: &[ServerProbe],
+) -> Option<(&'static str, &'static str)> {
     let is_running = |channel: &Channel| channel.is_connected && channel.is_applying;
+    let is_relay = |relay: &ServerProbe| standby.follows(relay) && relay.is_fed_by(primary);
+    let detached = (
+        "it does not replicate from the primary",
+        "make it a replica of the primary, or remove it from `hosts`",
+    );
     Some(match standby.role() {
-        ServerRole::Standalone => (
-            "it does not replicate from the primary",
-            "make it a replica of the primary, or remove it from `hosts`",
-        ),
+        _ if standby.server_uuid == primary.server_uuid => return None,
+        ServerRole::Standalone => detached,
         ServerRole::Offline => ("it is not online in its group", "bring it back into its group"),
         ServerRole::Replica if standby.channels.iter().any(|channel| channel.has_filters) => (
             "it has replication filters, and so may lack rows",
@@ -66,6 +74,7 @@ pub fn standby_flaw(standby: &ServerProbe) -> Option<(&'static str, &'static str
         ServerRole::Replica if !standby.channels.iter().any(is_running) => {
             ("its replication is not running", "repair its replication")
         }
+        ServerRole::Replica if !standby.follows(primary) && !listed.iter().any(is_relay) => detached,
         ServerRole::Replica if standby.accepts_writes() => ("it accepts writes", "run SET GLOBAL read_only = ON on it"),
         _ => return None,
     })

@@ -3,6 +3,7 @@
 pub mod conflict_store;
 pub(crate) mod fence;
 pub(crate) mod fence_row;
+pub(crate) mod fence_server;
 pub(crate) mod heartbeats;
 pub(crate) mod meta;
 pub(crate) mod notices;

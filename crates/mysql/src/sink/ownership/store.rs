@@ -28,9 +28,9 @@ use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::notices::Notice;
-use crate::sink::ownership::{conflict_store, fence_row, progress_store, upgrade};
+use crate::sink::ownership::{conflict_store, fence_row, fence_server, progress_store, upgrade};
 use crate::sink::session_pool::SessionPool;
-use crate::topology::{ServerSet, fence_server};
+use crate::topology::ServerSet;
 
 /// Error codes for a missing table and a missing schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];

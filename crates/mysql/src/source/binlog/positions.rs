@@ -91,7 +91,7 @@ pub(crate) async fn unlogged(session: &mut Session, applied: &TransactionSet) ->
     let sql = "SELECT @@GLOBAL.gtid_slave_pos FROM DUAL WHERE NOT @@GLOBAL.log_slave_updates";
     let text = session.first::<String>(sql).await?.unwrap_or_default();
     let logged = executed(session, PositionForm::Domains).await?;
-    Ok(parse_set(session, &text)?.subtract(&logged).ending_between(applied, &logged))
+    Ok(parse_set(session, &text)?.subtract(&logged).ending_after(applied))
 }
 
 /// Returns the position in file form for a binlog file and offset.

@@ -5,6 +5,8 @@
 //!
 //! The most widely used methods return boxed futures. Otherwise the driver's state machines would be compiled into every caller.
 
+mod external_proxy;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -29,7 +31,6 @@ use crate::authentication::Identity;
 use crate::connector::{Connector, Database};
 use crate::driver_proxy::{self, DriverProxy};
 use crate::error::Error;
-use crate::external_proxy;
 use crate::flavor::hosting::{self, Hosting};
 use crate::flavor::{Flavor, SUPPORTED};
 use crate::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
