@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::{PrintedFix, filled, orders, streaming};
+use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::servers;
 
@@ -133,12 +134,7 @@ fn peer2064_transactions_lost_in_a_failover_are_removed() {
     let standby = servers::start("standby", &[]);
     cluster.replicate(standby, cluster.source);
     cluster.run(&standby, &["SET GLOBAL read_only = ON", "STOP REPLICA"]);
-    let one = format!("host = \"127.0.0.1\"\nport = {}\n", cluster.source.port);
-    let both = format!(
-        "hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n",
-        cluster.source.port, standby.port
-    );
-    cluster.start_job_from(&cluster.edited_file(&[(&one, &both)]));
+    cluster.start_job_from(&cluster.rewritten_file(|text| accounts::with_standby(text, cluster.source, standby)));
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'lost')"]);
     cluster.await_equal();
     cluster.source.kill();

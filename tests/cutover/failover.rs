@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::accounts;
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::deadline;
@@ -46,9 +47,8 @@ fn p3_job_survives_switchover_lagging_primary_split_brain_and_server_loss() {
     cluster.replicate(second, first);
     cluster.run(&second, &[READ_ONLY, "STOP REPLICA", "CREATE DATABASE errant"]);
     let file = cluster.file();
-    let one = format!("host = \"127.0.0.1\"\nport = {}\n", first.port);
-    let both = format!("hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n", first.port, second.port);
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
+    let text = accounts::with_standby(&std::fs::read_to_string(&file).unwrap(), first, second);
+    std::fs::write(&file, text).unwrap();
     let submitted = cluster.peers.add("one", "dc1", &[]).json(&["submit", &file]).unwrap();
     assert!(
         submitted["warnings"].to_string().contains("errant transactions"),

@@ -97,7 +97,7 @@ fn p3_jobs_follow_a_database_group_to_its_new_primary() {
     sites.on_site(0, &["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL super_read_only = ON"]);
     assert!(refusal("m2").contains("m2 lacks") && refusal("wrong").contains("wrong lacks"));
     sites.replicate(second, first);
-    assert!(refusal("m2").contains("m2 is read-only"));
+    assert!(refusal("m2").contains("is a replica of"));
     assert!(sites.refusal(&["group", "remove", "db"]).contains("uses it"));
     sites.on_site(
         2,

@@ -672,7 +672,7 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn group_replication_member_can_be_read_but_not_switched() {
+fn group_replication_member_is_read_and_a_switch_warns_of_elections() {
     let group = "--loose-group-replication-group-name=aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let address = format!("--loose-group-replication-local-address={free}");
@@ -701,7 +701,7 @@ fn group_replication_member_can_be_read_but_not_switched() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_equal();
     let refusal = cluster.refusal(&["switch", "member", "--check"]);
-    assert!(refusal.contains("a Group Replication election"), "{refusal}");
+    assert!(refusal.contains("an election in the source's group"), "{refusal}");
 }
 
 #[test]
@@ -716,19 +716,11 @@ fn failback_keeps_the_source_host_list() {
     );
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
     prepare_switch_with(&sites, file, false);
-    assert!(
-        sites
-            .cli(&["switch", "0-1"])
-            .to_string()
-            .contains("Switching back restores `hosts`")
-    );
-    sites.cli(&["switch", "0-1-back"]);
-    assert!(
-        sites
-            .cli(&["switch", "0-1", "--check"])
-            .to_string()
-            .contains("Switching back restores `hosts`")
-    );
+    for (job, failback) in [("0-1", "0-1-back"), ("0-1-back", "0-1")] {
+        sites.cli(&["switch", job]);
+        let shown = sites.cli(&["show", failback]).to_string();
+        assert!(shown.contains("127.0.0.1:1\\\""), "{shown}");
+    }
 }
 
 /// Calls a procedure whose definer passes `read_only`, and tries the other server after any error. Returns the acknowledged orders.

@@ -85,7 +85,7 @@ fn server(fixture: &CheckFixture) -> Vec<Case> {
                 ],
             )
             .teardown(ServerRole::Target, &["STOP REPLICA", "RESET REPLICA ALL"])
-            .warns("the target replicates from another server")
+            .warns("the target replicates from 127.0.0.1:1")
             .fixed(ServerRole::Target),
         case("keys that the target wants and a table has not", "PEER1817")
             .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])

@@ -58,6 +58,15 @@ pub fn at_server(text: &str, one: Server, other: Server) -> String {
     format!("{head}port = {}\n{tail}", other.port)
 }
 
+/// The text of a job file with `hosts` in place of its source. Every server of a series has a certificate of the same CA.
+pub fn with_standby(text: &str, source: Server, standby: Server) -> String {
+    let one = format!("host = \"127.0.0.1\"\nport = {}\n", source.port);
+    let both = format!("hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n", source.port, standby.port);
+    let ca = std::fs::read_to_string(format!("{}/ca.pem", source.data_folder())).expect("MySQL made one");
+    let trust = format!("tls = \"verify-ca\"\nca = '''{ca}'''");
+    text.replace(&one, &both).replace(&tls_line(source), &trust)
+}
+
 /// Gives a job's accounts their rights, where they are those of the tests.
 pub fn grant_for_job(spec: &JobSpec) {
     let grants = JobGrants::new(spec);
