@@ -45,7 +45,7 @@ pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action
     match (certificate, secret) {
         (Some(digits), Some(secret)) => Action::manual(format!("check that sha256:{digits} is what {PRINT_FINGERPRINT}"))
             .then(Action::shell(format!("peer secret trust {secret}")))
-            .note("Trust it on each machine that has the secret."),
+            .note("Repeat on each machine; behind a proxy, with --add."),
         (Some(digits), None) => Action::edit_job(format!(
             "set certificate = \"sha256:{digits}\" next to `host`, if that is what {PRINT_FINGERPRINT}"
         )),
