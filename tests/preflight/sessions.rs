@@ -175,10 +175,5 @@ async fn checks_pass_while_statements_contain_an_emoji() {
         findings.iter().all(|finding| finding.severity < Severity::Fail),
         "{findings:#?}"
     );
-    let replica_check = finding_with_code(&findings, "PEER1815");
-    assert_eq!(replica_check.severity, Severity::Warn, "{replica_check:?}");
-
-    servers().target.run(&[replica_check.fix.sentence().reveal()]).await;
-    let findings = fixture.check(&Case::default()).await;
     assert_eq!(finding_with_code(&findings, "PEER1815").severity, Severity::Ok);
 }

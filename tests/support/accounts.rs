@@ -63,7 +63,7 @@ pub fn with_standby(text: &str, source: Server, standby: Server) -> String {
     let one = format!("host = \"127.0.0.1\"\nport = {}\n", source.port);
     let both = format!("hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n", source.port, standby.port);
     let ca = std::fs::read_to_string(format!("{}/ca.pem", source.data_folder())).expect("MySQL made one");
-    let trust = format!("tls = \"verify-ca\"\nca = '''{ca}'''");
+    let trust = format!("tls = \"verify-ca\"\nca = '''{}'''", ca.trim_end_matches('\0'));
     text.replace(&one, &both).replace(&tls_line(source), &trust)
 }
 

@@ -96,8 +96,7 @@ impl ReleasedPeer {
         let process = Arc::new(Mutex::new(Some(spawn())));
         let watched = Arc::clone(&process);
         let restarting = std::thread::spawn(move || {
-            // This ends with the peer, or with the test.
-            drop(try_until("the peer is stopped", || {
+            let mut has_ended = || {
                 let mut process = watched.lock().unwrap();
                 let Some(child) = process.as_mut() else { return Some(()) };
                 if child.try_wait().unwrap()?.signal() != Some(SIGKILL) {
@@ -105,7 +104,9 @@ impl ReleasedPeer {
                 }
                 *child = spawn();
                 None
-            }));
+            };
+            // The peer may run for longer than one deadline.
+            while try_until("the peer is stopped", &mut has_ended).is_err() {}
         });
         let peer = Self {
             name,

@@ -21,7 +21,12 @@ pub(crate) async fn check(
         Ok(server) => {
             let warning = match purpose {
                 Purpose::Read => source_warning(server),
-                Purpose::Write { job, meta_schema, .. } => target_warnings(server, &site, job, meta_schema).into_iter().next(),
+                Purpose::Write { job, meta_schema, .. } => {
+                    // For a writable server outside a group, the check of its channels mentions the grant.
+                    let is_plain = server.accepts_writes() && !server.is_in_group();
+                    let mut warnings = target_warnings(server, &site, job, meta_schema).into_iter();
+                    warnings.find(|warning| !is_plain || warning.code != ErrorCode::RoleUnknown)
+                }
             };
             findings.push(match warning {
                 Some(warning) => Diagnostic {
