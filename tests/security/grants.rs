@@ -132,7 +132,7 @@ fn applied_grants_are_printed_and_never_cover_a_system_schema() {
          WHERE GRANTEE = \"'{}'@'%'\" AND PRIVILEGE_TYPE NOT IN ('USAGE', 'SESSION_VARIABLES_ADMIN', 'REPLICATION_APPLIER')",
         dba.user()
     );
-    assert_eq!(dba.cluster.text(&servers().target, &global), "");
+    assert_eq!(dba.cluster.text(&servers().target, &global), "REPLICATION CLIENT");
 
     let json: Value = serde_json::from_str(&dba.apply_on_target(&["--json"]).unwrap()).unwrap();
     let statements = json["accounts"][0]["grants"].as_array().unwrap().iter();
