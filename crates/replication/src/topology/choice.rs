@@ -128,7 +128,12 @@ fn choose_target<'a>(
         let fence = server.own_fence(job);
         // On Galera, `read_only` is set per node, and so says nothing about which node to use.
         let is_standby_node = server.role() == ServerRole::GaleraNode && fence.is_some_and(|fence| fence.is_standby);
-        (!is_standby_node, server.mode, fence.is_none())
+        (
+            !is_standby_node,
+            server.mode,
+            fence.is_none(),
+            Reverse(latest.is_none().then(|| server.executed.count())),
+        )
     });
     let Some((best, others)) = heads.split_first() else {
         return Err(match former.first() {
@@ -139,7 +144,10 @@ fn choose_target<'a>(
     let is_rival = |other: &&&ServerProbe| {
         // The primary of a standby site is always read-only, so that does not show that it was demoted.
         let is_standby = other.mode == WriteMode::ReadOnly && other.own_fence(job).is_some_and(|fence| fence.is_standby);
-        !best.is_galera_peer_of(other) && (other.mode == best.mode || other.role() == ServerRole::Primary || is_standby)
+        // A failback job begins in a read-only site, where a former primary may have been left behind.
+        let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
+        let is_tied = other.mode == best.mode && !(latest.is_none() && is_behind && !best.accepts_writes());
+        !best.is_galera_peer_of(other) && (is_tied || other.role() == ServerRole::Primary || is_standby)
     };
     if let Some(rival) = others.iter().find(is_rival) {
         return Err(refusal::two_targets(best, rival));

@@ -306,6 +306,13 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
 }
 
 #[test]
+fn job_begins_on_the_read_only_server_that_has_everything() {
+    let pair = |mode, last| list([executed(server(1, mode), 5), executed(server(2, mode), last)]);
+    assert_eq!(write(pair(ReadOnly, 9)), Ok(2));
+    assert_eq!([pair(ReadOnly, 5), pair(Open, 9)].map(write), [Err(SeveralPrimaries); 2]);
+}
+
+#[test]
 fn row_of_an_earlier_incarnation_is_no_claim() {
     for named in [1, 2] {
         let mut returned = fenced(server(1, Open), named, 9, false);
