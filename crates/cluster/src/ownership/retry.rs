@@ -13,6 +13,8 @@ use peer_replication::job::{Policy, RestartPolicy};
 
 /// How often an unavailable server is tried.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// The first delay after a server that was in use has become unavailable, because another one may already have taken over.
+const FAILOVER_DELAY: Duration = Duration::from_millis(250);
 
 /// The initial period for which a peer avoids a task. Long enough for the next-ranked peer (1 s per rank) to acquire the fence; a
 /// guess.
@@ -49,6 +51,8 @@ pub(crate) struct Retry {
     avoided_until: Duration,
     /// Whether the last attempt found a server unavailable.
     is_probing: bool,
+    /// The delay of the next probe; `None` for `PROBE_INTERVAL`.
+    probe_delay: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,13 +107,18 @@ impl Retry {
     /// Records that a server is unavailable, and schedules the next probe.
     pub(crate) fn record_outage(&mut self, now: Duration, random: u64) {
         self.is_probing = true;
-        self.not_before = now + jittered(PROBE_INTERVAL, random);
+        let delay = self.probe_delay.unwrap_or(PROBE_INTERVAL);
+        self.probe_delay = Some(Backoff::doubling(FAILOVER_DELAY, PROBE_INTERVAL).after(delay));
+        self.not_before = now + jittered(delay, random);
         self.avoided_until = Duration::ZERO;
     }
 
     /// Records how long the task ran, if it had acquired the fence before it ended.
     pub(crate) fn record_uptime(&mut self, time: Duration) {
         self.attempts.record_uptime(&self.policy.restart, time);
+        if time >= PROBE_INTERVAL {
+            self.probe_delay = Some(FAILOVER_DELAY);
+        }
     }
 
     /// Resets the state, because an operator requested it or the job changed.
@@ -315,5 +324,19 @@ mod tests {
             let delay = jittered(s(1), random);
             assert!(delay >= s(1) && delay <= Duration::from_millis(1250), "{delay:?}");
         }
+    }
+
+    #[test]
+    fn server_that_was_in_use_is_probed_quickly_at_first() {
+        let mut retry = Retry::default();
+        let mut delay_ms = |uptime: Option<Duration>| {
+            if let Some(uptime) = uptime {
+                retry.record_uptime(uptime);
+            }
+            retry.record_outage(Duration::ZERO, 0);
+            retry.not_before(true).as_millis()
+        };
+        let uptimes = [None, Some(s(60)), None, Some(s(1)), None, None];
+        assert_eq!(uptimes.map(&mut delay_ms), [2000, 250, 500, 1000, 2000, 2000]);
     }
 }
