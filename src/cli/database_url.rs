@@ -3,8 +3,10 @@
 use std::iter::once;
 use std::path::PathBuf;
 
+use itertools::Itertools;
 use peer_flow::login::secrets;
 use peer_replication::diagnostic::{Diagnostic, Diagnostics, ErrorCode};
+use peer_replication::job::SERVERS_MAX;
 use peer_replication::job::database::{DatabaseSpec, TlsMode};
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -150,6 +152,13 @@ impl DatabaseUrl {
             let other = Self::parse_single(&format!("{scheme}://{other}"))?;
             url.others.push((other.host, other.port));
         }
+        let addresses = url.addresses();
+        if let Some(repeated) = addresses.iter().duplicates().next() {
+            return Err(("host", format!("{repeated} twice")));
+        }
+        if addresses.len() > SERVERS_MAX {
+            return Err(("host", format!("more than {SERVERS_MAX} servers")));
+        }
         if url.certificate.is_some() || url.socket.is_some() {
             return Err((
                 "query",
@@ -285,6 +294,8 @@ mod tests {
         for (url, part) in [
             ("me:secret@old/shop", "scheme"),
             ("kafka://old/shop", "scheme"),
+            ("mysql://me:secret@old,old:3306/shop", "host"),
+            ("mysql://me:secret@a,b,c,d,e,f,g,h,i,j/shop", "host"),
             ("mysql://me:secret@old/shop/orders", "schema"),
             ("mysql://me:secret@old//shop/", "schema"),
             ("mysql://me:secret@old/..", "schema"),

@@ -22,8 +22,8 @@ use smart_default::SmartDefault;
 
 pub use self::placement::{AFFINITY_OPERATORS, Affinity, ChosenPeer, Constraint, OPERATORS, Preferences, Spread, SpreadTarget};
 use self::scope_keys::ScopeKeys;
+pub use self::servers::{SERVERS_MAX, source_endpoint, target_servers};
 use self::servers::{SinkTable, SourceTable, all_servers};
-pub use self::servers::{source_endpoint, target_servers};
 pub use self::start::StartPoint;
 use crate::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::ddl::policy::{DdlAction, DdlPolicy};

@@ -18,7 +18,7 @@ type HostAndPort = (String, u16);
 const MYSQL_PORT: u16 = 3306;
 
 /// Maximum servers in `hosts` or `brokers`, which is the member limit of MySQL Group Replication.
-const SERVERS_MAX: usize = 9;
+pub const SERVERS_MAX: usize = 9;
 
 const FINGERPRINT_PREFIX: &str = "sha256:";
 
