@@ -8,6 +8,7 @@ use peer_cluster::cutover::TargetSetting;
 use peer_mysql::connector::Connector;
 use peer_mysql::topology;
 use peer_replication::check::{GrantRequirement, JobGrants};
+use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::secret::SecretUse;
@@ -44,13 +45,16 @@ pub(super) fn run(switch: &Switch, sides: &str, peer: &PeerFlags, is_json: bool)
         ] {
             if ["both", side_of(task)].contains(&sides) {
                 let statements = grants.to_apply(&optional).map_err(CommandError::invalid)?;
-                planned.push((
-                    task,
-                    log_in(&spec, task, switch, peer, &log).await?,
-                    grants.account,
-                    statements,
-                    role,
-                ));
+                let server = log_in(&spec, task, switch, peer, &log).await.map_err(|mut error| {
+                    if sides == "both" && error.faults.primary().code.is_connection_failure() {
+                        let fix = "if this machine reaches only one database, use --prepare=source or --prepare=target";
+                        error
+                            .faults
+                            .push(Diagnostic::new(ErrorCode::LocalFailure, "nothing was changed", "", "", fix));
+                    }
+                    error
+                })?;
+                planned.push((task, server, grants.account, statements, role));
             }
         }
         for (_, server, account, statements, role) in &planned {
