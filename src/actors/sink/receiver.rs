@@ -12,7 +12,7 @@ use bytes::Bytes;
 use peer_flow::answer_queue::take_all;
 use peer_flow::byte_channel::ByteSender;
 use peer_flow::error::FlowError;
-use peer_flow::sink::{ReceivedItem, SinkFeedback, SinkMeter, StallSource};
+use peer_flow::sink::{ReceivedItem, SinkFeedback, SinkMeter};
 use peer_flow::timer::aligned_ticker;
 use peer_replication::job::JobSpec;
 use peer_replication::link::GrantWindow;
@@ -146,7 +146,7 @@ fn handle_message(peer: &str, message: SourceToSink, meter: &SinkMeter) -> Resul
             doubt,
         } => {
             let executed = TransactionSet::parse(&executed).map_err(|error| WireError::malformed("a heartbeat", error))?;
-            meter.set_cause(StallSource::SourceAddress, doubt.map(Json::into_inner));
+            meter.set_source_doubt(doubt.map(Json::into_inner));
             meter.heartbeat(executed, source_now_us);
             Ok(())
         }

@@ -43,11 +43,13 @@ pub enum AlertRule {
     Standby,
     /// A failover has made a standby writable, or has left a former primary with transactions of its own.
     TargetFailover,
+    /// The source is a replica that does not receive or apply its primary's transactions.
+    SourceReplica,
 }
 
 /// Each rule with its name and default threshold. The thresholds are guesses. They are meant to keep a routine takeover or
 /// restart from raising an alert, and still leave an operator time to act.
-const RULES: [(AlertRule, &str, u64); 16] = [
+const RULES: [(AlertRule, &str, u64); 17] = [
     (AlertRule::Lag, "lag", 5 * MINUTE_MS),
     (AlertRule::Stalled, "stalled", 5 * MINUTE_MS),
     (AlertRule::Failed, "failed", 0),
@@ -64,6 +66,7 @@ const RULES: [(AlertRule, &str, u64); 16] = [
     (AlertRule::OldSource, "old_source", 0),
     (AlertRule::Standby, "standby", 5 * MINUTE_MS),
     (AlertRule::TargetFailover, "target_failover", 0),
+    (AlertRule::SourceReplica, "source_replica", MINUTE_MS),
 ];
 
 impl AlertRule {
@@ -91,7 +94,7 @@ impl AlertRule {
         match self {
             Self::Binlog | Self::PeerGone | Self::OldSource => 0,
             Self::Failed | Self::Conflict | Self::Held | Self::Unplaced | Self::Stalled => 1,
-            Self::Verify | Self::Lag | Self::Standby | Self::TargetFailover => 2,
+            Self::Verify | Self::Lag | Self::Standby | Self::TargetFailover | Self::SourceReplica => 2,
             Self::Paused | Self::Expiry | Self::ClockSkew | Self::Test => 3,
         }
     }
@@ -112,6 +115,7 @@ impl AlertRule {
             Self::Standby => format!("has had a target that could not take over for more than {time}"),
             Self::TargetFailover if code == Some(ErrorCode::StandbyOpened) => "has a standby that has become writable".to_owned(),
             Self::TargetFailover => "has a former primary in its target's site that is writable or has diverged".to_owned(),
+            Self::SourceReplica => format!("reads a replica that has not been replicating for more than {time}"),
             Self::OldSource if code == Some(ErrorCode::OldSourceReturned) => {
                 "was promoted, and its old source is back but does not follow the new primary".to_owned()
             }

@@ -83,6 +83,7 @@ struct State {
     moved_at: Duration,
     causes: BTreeMap<StallSource, Diagnostic>,
     lost_commits: Option<Diagnostic>,
+    source_warning: Option<Diagnostic>,
     is_resync_pending: bool,
     /// Transactions that are applied on the target but that recent heartbeats show as uncommitted on the source, and when this
     /// was first seen.
@@ -175,6 +176,12 @@ impl SinkMeter {
             Some(cause) => causes.insert(source, cause),
             None => causes.remove(&source),
         };
+    }
+
+    /// Records the doubt in a heartbeat. A job can be up to date with a replica that has stopped, so that is only a warning.
+    pub fn set_source_doubt(&self, mut doubt: Option<Diagnostic>) {
+        self.state.lock().source_warning = doubt.take_if(|doubt| doubt.code == ErrorCode::SourceReplicaStopped);
+        self.set_cause(StallSource::SourceAddress, doubt);
     }
 
     /// Records the server that the sink has chosen from `hosts`.
@@ -413,6 +420,7 @@ impl SinkMeter {
         state.prepared = None;
         state.uncommitted = None;
         state.causes.remove(&StallSource::SourceAddress);
+        state.source_warning = None;
         state.status.details.transaction = None;
         state.status.details.writer_limit = None;
         state.status.details.waits_for_disk = false;
@@ -468,6 +476,7 @@ impl SinkMeter {
             && state.causes.is_empty()
             && state.lag.is_caught_up(now);
         status.warnings.extend(state.lost_commits.clone());
+        status.warnings.extend(state.source_warning.clone());
         status.warnings.sort_by_key(|warning| warning.code.number());
         self.feed.set_caught_up(status.caught_up);
         status

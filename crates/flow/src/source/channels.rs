@@ -63,7 +63,7 @@ pub struct SourceHeartbeat {
     pub executed: TransactionSet,
     /// The source server's clock, in microseconds since 1970.
     pub source_now_us: u64,
-    /// Why the polled server might not be the job's current source; `None` if there is no reason to doubt it.
+    /// Why the polled server might not be the job's current source, or might be behind its own primary.
     pub doubt: Option<Diagnostic>,
 }
 

@@ -5,12 +5,14 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use peer_flow::source::SourceWatches;
+use peer_flow::source::{SourceHeartbeat, SourceWatches};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::scope::SecretLimits;
 use peer_replication::stream::PositionForm;
+use peer_replication::topology::is_urgent;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::credentials;
@@ -33,8 +35,8 @@ pub(super) async fn start(
         source.cover_loop_guard();
     }
     let (out, warning) = (watches.heartbeats.clone(), watches.warning.clone());
-    warning.send_replace(check_role(session).await?);
-    out.send_replace(heartbeat::read(session, form).await?);
+    let first_warning = check_role(session).await?;
+    publish(&out, &warning, heartbeat::read(session, form).await?, first_warning);
     let started_at = Instant::now();
     let mut polled_at = started_at;
     Ok(async move {
@@ -55,10 +57,21 @@ pub(super) async fn start(
             if !out.borrow().executed.is_subset_of(&poll.heartbeat.executed) {
                 return Err(moved_backwards(&spec));
             }
-            warning.send_replace(poll.warning.clone());
-            out.send_replace(poll.heartbeat.clone());
+            publish(&out, &warning, poll.heartbeat.clone(), poll.warning.clone());
         }
     })
+}
+
+/// An urgent warning goes to the sink with the heartbeat, because a job's health and alerts come from its sink.
+fn publish(
+    heartbeats: &watch::Sender<SourceHeartbeat>,
+    warnings: &watch::Sender<Option<Diagnostic>>,
+    mut heartbeat: SourceHeartbeat,
+    mut warning: Option<Diagnostic>,
+) {
+    heartbeat.doubt = heartbeat.doubt.or(warning.take_if(|warning| is_urgent(warning.code)));
+    warnings.send_replace(warning);
+    heartbeats.send_replace(heartbeat);
 }
 
 /// Ends the stream, so that the next one decides again what it may send.

@@ -117,7 +117,7 @@ pub struct SinkStatus {
     /// Why the target may differ from the source until an operator acts, although changes still arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale: Option<Diagnostic>,
-    /// What an operator must know about the target's servers, most urgent first.
+    /// What an operator must know about the job's servers, most urgent first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Diagnostic>,
     /// `host:port` of the server that the sink has chosen from `hosts`.
@@ -330,7 +330,7 @@ pub struct SourceStatus {
     /// The first tables that a pattern of the job matches, but that are skipped because they are named like working tables.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_tables: Vec<String>,
-    /// What an operator must know about the source server.
+    /// What an operator should know about the source server. An urgent warning is in `SinkStatus::warnings` instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<Diagnostic>,
 }
