@@ -2,46 +2,78 @@
 
 use std::process::Command;
 
+use mysql_async::{Conn, OptsBuilder};
+
 use super::drill::{CHECKSUM, Drill, NEW, OLD};
-use super::site::{Kind, MARIADB, MYSQL, Site, address, await_sql, sql};
+use super::site::{Kind, MARIADB, MYSQL, Site, address, await_sql, block_on, sql};
 use crate::support::servers::{self, Server};
 use crate::support::wait::until;
+
+fn behind_routers(mode: [&str; 2]) -> Drill {
+    let [source, target] = ["old", "new"].map(|name| {
+        let mut site = Site::start(name, Kind::Group, 1);
+        site.start_router(mode, &[]);
+        site
+    });
+    let drill = Drill::new(&mode.join("-").to_lowercase(), source, target);
+    drill.grant();
+    drill
+}
+
+fn replicate_copy_and_switch(drill: &Drill) {
+    drill.submit();
+    sql(
+        drill.source.primary(),
+        "ALTER TABLE shop.orders ADD note TEXT; CREATE TABLE shop.later (id INT PRIMARY KEY)",
+    );
+    drill.await_flow();
+    drill.run(NEW, &["verify", "shop"]);
+
+    let [from, to] = [(&drill.source, "shop"), (&drill.target, "copied")]
+        .map(|(site, schema)| format!("mysql://root@{}/{schema}", site.hosts()));
+    drill.run(OLD, &["copy", &from, &to]);
+    assert_eq!(
+        sql(drill.target.primary(), &CHECKSUM.replace("shop.", "copied.")),
+        sql(drill.source.primary(), CHECKSUM)
+    );
+    drill.run(OLD, &["switch", "shop", "--prepare=source"]);
+    drill.run(NEW, &["switch", "shop", "--prepare=target"]);
+    drill.run(NEW, &["switch", "shop"]);
+    drill.await_on(&drill.source, &Drill::mark(&drill.target), "1");
+}
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
-    let modes = [
+    for mode in [
         ["PASSTHROUGH", "AS_CLIENT"],
         ["PREFERRED", "PREFERRED"],
         ["PREFERRED", "AS_CLIENT"],
         ["REQUIRED", "REQUIRED"],
         ["REQUIRED", "PREFERRED"],
-    ];
-    for (index, mode) in modes.into_iter().enumerate() {
-        let [source, target] = ["old", "new"].map(|name| {
-            let mut site = Site::start(name, Kind::Group, 1);
-            site.start_router(mode, &[]);
-            site
-        });
-        let drill = Drill::start(&format!("router{index}"), source, target);
-        sql(
-            drill.source.primary(),
-            "ALTER TABLE shop.orders ADD note TEXT; CREATE TABLE shop.later (id INT PRIMARY KEY)",
-        );
-        drill.await_flow();
-        drill.run(NEW, &["verify", "shop"]);
+    ] {
+        replicate_copy_and_switch(&behind_routers(mode));
+    }
+}
 
-        let [from, to] = [(&drill.source, "shop"), (&drill.target, "copied")]
-            .map(|(site, schema)| format!("mysql://root@{}/{schema}", site.hosts()));
-        drill.run(OLD, &["copy", &from, &to]);
-        assert_eq!(
-            sql(drill.target.primary(), &CHECKSUM.replace("shop.", "copied.")),
-            sql(drill.source.primary(), CHECKSUM)
-        );
-        drill.run(OLD, &["switch", "shop", "--prepare=source"]);
-        drill.run(NEW, &["switch", "shop", "--prepare=target"]);
-        drill.run(NEW, &["switch", "shop"]);
-        drill.await_on(&drill.source, &Drill::mark(&drill.target), "1");
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_jobs_and_copies_work_through_router_without_tls() {
+    for mode in [["DISABLED", "DISABLED"], ["DISABLED", "REQUIRED"], ["REQUIRED", "DISABLED"]] {
+        let drill = behind_routers(mode);
+        println!("UNCACHED {mode:?} {:?}", drill.try_run(OLD, &["check", "shop.toml"]));
+        for (peer, site, side) in [(OLD, &drill.source, "source"), (NEW, &drill.target, "target")] {
+            let secret = drill.peers.members[peer].data_dir().join(format!("secrets/shop-{side}.toml"));
+            let secret: toml::Table = std::fs::read_to_string(secret).unwrap().parse().unwrap();
+            let login = OptsBuilder::default()
+                .ip_or_hostname("127.0.0.1")
+                .tcp_port(site.primary().port)
+                .user(Some(format!("peer_shop_{side}")))
+                .pass(secret["password"].as_str())
+                .prefer_socket(false);
+            block_on(async { Conn::new(login).await?.disconnect().await }).unwrap();
+        }
+        replicate_copy_and_switch(&drill);
     }
 }
 

@@ -49,7 +49,8 @@ pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action
         (Some(digits), None) => Action::edit_job(format!(
             "set certificate = \"sha256:{digits}\" next to `host`, if that is what {PRINT_FINGERPRINT}"
         )),
-        (None, _) => "enable TLS on the server, and do not connect with tls = \"disabled\"".into(),
+        (None, _) => Action::manual("enable TLS on the server, and do not connect with tls = \"disabled\"")
+            .note("Behind MySQL Router, set its client_ssl_mode to PREFERRED."),
     }
 }
 
