@@ -56,6 +56,7 @@ fn p21_job_leaves_a_demoted_standby_although_its_account_bypasses_read_only() {
     drill.await_status("the job stops writing", |status| {
         status["caught_up"] == false && status.to_string().contains("PEER2401")
     });
+    println!("failover\tdemoted target\t{:.1}", clock.elapsed().as_secs_f64());
     clock.assert_within(Duration::from_secs(3), "the job leaves the demoted target");
     let written = executed(first);
     drill.assert_refused(NEW, &["promote", "shop", "--check"], "is a replica of");
@@ -202,6 +203,10 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
 
     primary.kill();
     drill.await_problem("PEER2408");
+    drill.run(NEW, &["alerts", "set", "shop", "source_replica=1s"]);
+    until("the alert fires", || {
+        drill.run(NEW, &["alerts"]).contains("PEER2408").then_some(())
+    });
     let promoted = drill.run(NEW, &["promote", "shop", "--yes", "--allow-stronger-definers"]);
     assert!(
         promoted.contains("a replica does not show whether its primary runs the event"),
@@ -233,6 +238,38 @@ fn p21_standby_that_filters_or_hangs_is_reported_and_does_not_stop_the_job() {
     let verified = drill.try_run(NEW, &["verify", "shop"]);
     signal("-CONT");
     verified.unwrap();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_replica_that_has_filtered_rows_takes_over_only_with_a_resync() {
+    let drill = Drill::start(
+        "filtered",
+        Site::single("old", MYSQL),
+        Site::start("new", Kind::Replicas(MYSQL), 2),
+    );
+    let site = &drill.target;
+    let standby = site.members[1];
+    let ignore = |tables| {
+        let change = format!("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = ({tables})");
+        sql(standby, &format!("STOP REPLICA; {change}; START REPLICA"));
+    };
+    let await_problem = |words: &str| drill.await_status(words, |status| status["problem"].to_string().contains(words));
+    ignore("shop.orders");
+    await_problem("has replication filters");
+    drill.await_flow();
+    site.await_caught_up(standby);
+    ignore("");
+    await_problem("could not take over: it had replication filters");
+
+    site.crash();
+    let status = await_problem("had replication filters as a replica");
+    assert_eq!(status["caught_up"], false);
+    drill.assert_refused(NEW, &["promote", "shop", "--check"], "had replication filters");
+    sql(standby, &fix_sql(&status["problem"])[0]);
+    drill.run(NEW, &["resync", "shop", "--yes"]);
+    drill.await_equal();
+    drill.await_flow();
 }
 
 #[test]

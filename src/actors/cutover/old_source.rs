@@ -14,7 +14,7 @@ use peer_replication::cutover::failback::failback_name;
 use peer_replication::cutover::{ServerCommand, ServerReply, SourceViolation};
 use peer_replication::job::Task;
 use peer_replication::job::database::DatabaseSpec;
-use peer_replication::topology::{ServerProbe, ServerRole};
+use peer_replication::topology::{ServerRole, is_successor};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
@@ -63,7 +63,8 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
             let moved = Cutover::promotion(&current).filter(|promotion| promotion.source != reply.address);
             let has_moved = |promotion: &Cutover| {
                 let recorded = each.iter().flatten().find(|server| server.address == promotion.source);
-                known.is_none() || replaces(&reply, recorded)
+                let recorded = recorded.and_then(|server| server.probe.as_ref());
+                known.is_none() || reply.probe.as_ref().is_some_and(|chosen| is_successor(chosen, recorded))
             };
             if let Some(mut promotion) = moved.filter(has_moved) {
                 promotion.source = reply.address.clone();
@@ -92,16 +93,6 @@ async fn await_rejoin(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) 
 
 fn has_role(server: &ServerReply, role: ServerRole) -> bool {
     server.probe.as_ref().is_some_and(|probe| probe.role() == role)
-}
-
-/// Whether `chosen` is the old site's primary, and not the `recorded` server. Outside a group, a read-only primary cannot be told from a
-/// replica that has been detached, so it replaces only a replica that had returned first.
-fn replaces(chosen: &ServerReply, recorded: Option<&ServerReply>) -> bool {
-    let is_following = chosen.probe.as_ref().and_then(ServerProbe::has_started_channel) == Some(true);
-    let has_stand_in = recorded.is_some_and(|recorded| has_role(recorded, ServerRole::Replica));
-    chosen.is_writable && !is_following
-        || has_role(chosen, ServerRole::Primary)
-        || has_stand_in && has_role(chosen, ServerRole::Standalone)
 }
 
 fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {

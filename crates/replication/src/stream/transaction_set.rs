@@ -825,6 +825,15 @@ mod tests {
     }
 
     #[test]
+    fn only_sequences_beyond_a_known_domain_end_after_it() {
+        let applied = set("0-1-10");
+        assert_eq!(set("0-2-11").ending_after(&applied), set("0-2-11"));
+        for earlier in ["0-2-10", "0-2-9", "1-2-99"] {
+            assert!(set(earlier).ending_after(&applied).is_empty(), "{earlier}");
+        }
+    }
+
+    #[test]
     fn padding_joins_intervals_and_round_trips() {
         let mut applied = set("b.000001:900");
         let mut next = TransactionId::at("b.000002", 157).unwrap();

@@ -104,6 +104,15 @@ pub fn is_superseded(
         && (current.role() == ServerRole::Offline || source_rank(site, current) < source_rank(site, chosen) || is_behind)
 }
 
+/// Whether `chosen` is the primary of a site that has returned after a promotion, and not the `recorded` server. Outside a group, a
+/// read-only primary cannot be told from a replica that has been detached, so it succeeds only a replica that had returned first.
+pub fn is_successor(chosen: &ServerProbe, recorded: Option<&ServerProbe>) -> bool {
+    let has_stand_in = recorded.is_some_and(|recorded| recorded.role() == ServerRole::Replica);
+    chosen.accepts_writes() && chosen.has_started_channel() != Some(true)
+        || chosen.role() == ServerRole::Primary
+        || has_stand_in && chosen.role() == ServerRole::Standalone
+}
+
 fn choose_target<'a>(
     site: &'a SiteProbes,
     job: &JobName,
@@ -155,6 +164,9 @@ fn choose_target<'a>(
     let was_writable = best.own_fence(job).is_some_and(|fence| !fence.is_standby);
     if let Some(reason) = site.refusal.as_ref().filter(|_| was_writable && !takes_writes(site, best)) {
         return Err(refusal::unasked(best, reason));
+    }
+    if best.has_filtered(job) {
+        return Err(refusal::filtered(best, job, meta_schema));
     }
     // The relay log may hold commits of the job, which the job would otherwise apply a second time.
     let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();

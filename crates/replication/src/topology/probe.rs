@@ -125,6 +125,9 @@ pub struct FenceServer {
     pub is_standby: bool,
     /// Whether the site is meant to replicate from another server while the job writes to it; `None` until the job's account may ask.
     pub allows_channels: Option<bool>,
+    /// Whether the job has seen replication filters on the server that holds this copy, which may therefore lack rows.
+    #[serde(default)]
+    pub has_filtered: bool,
 }
 
 /// One round of probes of the servers that a job names for one side.
@@ -273,6 +276,14 @@ impl ServerProbe {
 
     pub(super) fn forbids_channels(&self, job: &JobName) -> bool {
         self.fences.get(job).is_some_and(|fence| fence.allows_channels == Some(false))
+    }
+
+    pub(super) fn has_filters(&self) -> bool {
+        self.channels.iter().any(|channel| channel.has_filters)
+    }
+
+    pub(super) fn has_filtered(&self, job: &JobName) -> bool {
+        self.fences.get(job).is_some_and(|fence| fence.has_filtered)
     }
 
     /// Returns the job's row if, as far as this server knows, the job last took its fence here.

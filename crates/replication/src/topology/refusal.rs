@@ -4,7 +4,7 @@ use itertools::Itertools;
 use peer_schema::quote;
 
 use crate::diagnostic::redactable::Redactable;
-use crate::diagnostic::{Action, Diagnostic, ErrorCode};
+use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy, Side};
 use crate::ids::JobName;
 use crate::redactable;
 use crate::topology::probe::{ServerProbe, ServerRole, SiteProbes};
@@ -22,6 +22,17 @@ pub(super) fn of_server(
 pub(super) fn amend_fence(job: &JobName, meta_schema: &str, assignment: &str) -> String {
     let table = quote::qualified(meta_schema, "fence_server");
     format!("UPDATE {table} SET {assignment} WHERE job = {}", quote::text(&job.0))
+}
+
+/// Returns the statement that forgets a server's replication filters.
+pub(super) fn forget_filters(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Action {
+    Action::sql(format!(
+        "DELETE FROM {} WHERE job = {} AND server_uuid = {}",
+        quote::qualified(meta_schema, "filtered_server"),
+        quote::text(&job.0),
+        quote::text(&server.server_uuid)
+    ))
+    .on(Side::Target)
 }
 
 fn describe(server: &ServerProbe) -> String {
@@ -150,6 +161,17 @@ pub(super) fn former_primary(server: &ServerProbe, job: &JobName, meta_schema: &
     let fix = Action::manual(format!("only if {} is to be the primary again", server.address))
         .then(Action::sql(amend_fence(job, meta_schema, "server_uuid = ''")))
         .note("Otherwise bring back the newer primary.");
+    of_server(ErrorCode::NoPrimary, server, sentence, fix)
+}
+
+pub(super) fn filtered(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Diagnostic {
+    let sentence = format!(
+        "{} had replication filters as a replica, and so may lack rows",
+        server.address
+    );
+    let fix = forget_filters(server, job, meta_schema)
+        .at(Side::Target, &server.address)
+        .then(Remedy::Resync);
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 

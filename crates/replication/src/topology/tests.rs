@@ -1,5 +1,7 @@
 //! The choice of a server, and the warnings, for each kind of site.
 
+use std::time::Duration;
+
 use super::*;
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::ErrorCode::{self, MultiPrimaryGroup, NoPrimary, SeveralPrimaries, SourceFailover};
@@ -79,6 +81,7 @@ fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> Ser
         epoch: Epoch(epoch),
         is_standby,
         allows_channels: Some(false),
+        has_filtered: false,
     };
     server.fences.insert(job(), fence);
     server
@@ -361,6 +364,8 @@ fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
         with_channel(server(2, ReadOnly), 1, stopped),
         with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true),
         member(2, SuperReadOnly, &["ERROR"]),
+        denied(server(2, ReadOnly)),
+        galera(2, true),
     ] {
         assert!(flaw(&unfit).is_some(), "{unfit:?}");
     }
@@ -407,4 +412,75 @@ fn writable_standby_is_reported() {
     };
     assert_eq!(codes(Open, true), [ErrorCode::StandbyOpened]);
     assert!(codes(ReadOnly, true).is_empty() && codes(Open, false).is_empty());
+}
+
+#[test]
+fn server_that_has_filtered_is_recorded_and_never_takes_over() {
+    let primary = fenced(server(1, Open), 1, 1, false);
+    let filtering = with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true);
+    let site = list([primary.clone(), filtering, replica(3, ReadOnly, 2), replica(4, ReadOnly, 1)]);
+    assert_eq!(
+        SiteObserver::default().observe(Duration::ZERO, &primary, &site, &job()),
+        ["uuid2", "uuid3"].map(|uuid| SiteRecord::Filtered(uuid.into()))
+    );
+
+    let recorded = |server| {
+        let mut server = fenced(server, 1, 1, false);
+        server.fences.values_mut().for_each(|fence| fence.has_filtered = true);
+        server
+    };
+    let site = list([primary.clone(), recorded(replica(2, ReadOnly, 1))]);
+    assert_eq!(write(site.clone()), Ok(1));
+    assert!(
+        target_warnings(&primary, &site, &job(), "m")[0]
+            .found
+            .contains("had replication filters")
+    );
+    assert_eq!(write(recorded(server(2, Open))), Err(NoPrimary));
+    assert_eq!(write(list([recorded(server(2, Open))])), Err(NoPrimary));
+}
+
+#[test]
+fn target_becomes_a_standby_or_ceases_to_be_one_only_while_the_job_watches() {
+    let is_standby_after = |mut is_standby, modes: &[WriteMode]| {
+        let mut observer = SiteObserver::default();
+        for (second, mode) in (0..).zip(modes) {
+            let current = fenced(server(1, *mode), 1, 1, is_standby);
+            for record in observer.observe(Duration::from_secs(second), &current, &SiteProbes::default(), &job()) {
+                assert_eq!(record, SiteRecord::IsStandby(!is_standby));
+                is_standby = !is_standby;
+            }
+        }
+        is_standby
+    };
+    assert!(is_standby_after(false, &[ReadOnly; 6]));
+    assert!(!is_standby_after(
+        false,
+        &[ReadOnly, ReadOnly, ReadOnly, Open, ReadOnly, ReadOnly, ReadOnly]
+    ));
+    assert!(!is_standby_after(false, &[SuperReadOnly; 9]));
+    assert!(!is_standby_after(true, &[ReadOnly, Open]));
+    assert!(is_standby_after(true, &[SuperReadOnly, Open, Open]));
+}
+
+#[test]
+fn channels_are_allowed_as_the_job_first_sees_them() {
+    let records = |server| {
+        let mut current = fenced(server, 1, 1, false);
+        current.fences.values_mut().for_each(|fence| fence.allows_channels = None);
+        SiteObserver::default().observe(Duration::ZERO, &current, &SiteProbes::default(), &job())
+    };
+    assert_eq!(records(server(1, Open)), [SiteRecord::AllowsChannels(false)]);
+    assert_eq!(records(replica(1, Open, 9)), [SiteRecord::AllowsChannels(true)]);
+    assert_eq!(records(denied(server(1, Open))), []);
+}
+
+#[test]
+fn read_only_server_succeeds_only_a_replica_in_a_site_that_returns() {
+    let stand_in = replica(1, ReadOnly, 2);
+    assert!(is_successor(&server(2, Open), None));
+    assert!(is_successor(&member(1, ReadOnly, &ONLINE), None));
+    assert!(is_successor(&server(2, ReadOnly), Some(&stand_in)));
+    assert!(!is_successor(&server(2, ReadOnly), Some(&server(1, ReadOnly))));
+    assert!(!is_successor(&replica(2, Open, 1), Some(&stand_in)));
 }

@@ -5,7 +5,7 @@ use crate::ids::{JobName, Seq};
 use crate::stream::TransactionSet;
 use crate::topology::choice::is_former_primary;
 use crate::topology::probe::{Channel, ServerProbe, ServerRole, SiteProbes};
-use crate::topology::refusal::{amend_fence, of_server};
+use crate::topology::refusal::{amend_fence, forget_filters, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
 
@@ -42,8 +42,16 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         Diagnostic::stating(ErrorCode::UnfitStandby, format!("database {address}"), sentence, fix).with_server(address)
     };
     warnings.extend(site.answered.iter().filter_map(|standby| {
-        let (finding, fix) = standby_flaw(standby, current, &site.answered)?;
-        Some(unfit(&standby.address, finding, fix.into()))
+        let (finding, fix) = match standby_flaw(standby, current, &site.answered) {
+            Some((finding, fix)) => (finding, fix.into()),
+            None if standby.has_filtered(job) => (
+                "it had replication filters, and so may lack rows",
+                Action::manual("rebuild it from a backup of the primary")
+                    .then(forget_filters(standby, job, meta_schema).at(Side::Target, &current.address)),
+            ),
+            None => return None,
+        };
+        Some(unfit(&standby.address, finding, fix))
     }));
     let silent = site.silent.iter().filter(|address| **address != current.address);
     warnings.extend(silent.map(|address| unfit(address, "the job cannot log in to it", Action::job_command("check", &[]))));
@@ -63,11 +71,21 @@ pub fn standby_flaw(
         "it does not replicate from the primary",
         "make it a replica of the primary, or remove it from `hosts`",
     );
+    // A whole group can be the replica of the primary.
+    let is_fed = standby.is_fed_by(primary) || listed.iter().any(|relay| standby.is_fed_by(relay) && relay.follows(primary));
     Some(match standby.role() {
         _ if standby.server_uuid == primary.server_uuid => return None,
-        ServerRole::Standalone => detached,
+        ServerRole::Primary | ServerRole::Secondary | ServerRole::GaleraNode if is_fed => return None,
+        ServerRole::Standalone | ServerRole::Primary | ServerRole::Secondary | ServerRole::GaleraNode => detached,
+        ServerRole::MultiPrimary => (
+            "its group is in multi-primary mode",
+            "switch the group to single-primary mode",
+        ),
         ServerRole::Offline => ("it is not online in its group", "bring it back into its group"),
-        ServerRole::Replica if standby.channels.iter().any(|channel| channel.has_filters) => (
+        // The warning about the primary has the grant.
+        ServerRole::Unknown if primary.missing_grant.is_some() => return None,
+        ServerRole::Unknown => ("the job's account may not ask for its role", "repair its replication"),
+        ServerRole::Replica if standby.has_filters() => (
             "it has replication filters, and so may lack rows",
             "rebuild it without filters, or remove it from `hosts`",
         ),
@@ -76,7 +94,7 @@ pub fn standby_flaw(
         }
         ServerRole::Replica if !standby.follows(primary) && !listed.iter().any(is_relay) => detached,
         ServerRole::Replica if standby.accepts_writes() => ("it accepts writes", "run SET GLOBAL read_only = ON on it"),
-        _ => return None,
+        ServerRole::Replica => return None,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side};
-use peer_replication::topology::ServerProbe;
+use peer_replication::topology::{ServerProbe, WriteMode};
 
 use crate::error::Error;
 use crate::grants::Grants;
@@ -11,12 +11,7 @@ use crate::preflight::settings::{self, global, global_number};
 use crate::session::Session;
 
 /// The server must have been chosen as the target, because the fix unlocks it.
-pub(super) async fn check_writable(session: &mut Session, probe: &ServerProbe, grants: &Grants) -> Result<Diagnostic, Error> {
-    let sql = format!(
-        "SELECT @@GLOBAL.read_only, {}",
-        session.flavor().global_or_off("super_read_only")
-    );
-    let flags = session.first::<(bool, bool)>(sql).await?;
+pub(super) fn check_writable(session: &Session, probe: &ServerProbe, grants: &Grants) -> Diagnostic {
     let check = Check::new(ErrorCode::TargetReadOnly, "target");
     let exemption = (!grants.has_or_super("CONNECTION_ADMIN")).then(|| grant("CONNECTION_ADMIN", "*.*", grants));
     // `read_only` stays on, so that applications remain locked out.
@@ -24,20 +19,18 @@ pub(super) async fn check_writable(session: &mut Session, probe: &ServerProbe, g
         .flavor()
         .advice("super_read_only", "OFF")
         .then(exemption.unwrap_or_default());
-    let (found, fix) = match flags {
-        Some((false, false)) => return Ok(check.ok("writable")),
-        Some((_, true)) => ("super_read_only = ON", unlock),
-        _ if grants.has_or_super("CONNECTION_ADMIN") => {
-            return Ok(check.ok("read-only, but not for this account"));
-        }
-        _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
+    let (found, fix) = match probe.mode {
+        WriteMode::Open => return check.ok("writable"),
+        WriteMode::ReadOnly if grants.has_or_super("CONNECTION_ADMIN") => return check.ok("read-only, but not for this account"),
+        WriteMode::ReadOnly => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
+        WriteMode::SuperReadOnly => ("super_read_only = ON", unlock),
     };
     // Without that grant, the job could not tell that the server is a replica.
     let fix = (probe.missing_grant.clone().map(Action::sql).unwrap_or_default())
         .then(fix)
         .on(Side::Target)
         .note("Do this only if the server is still meant to be written.");
-    Ok(check.fail(found, "a server that this account may write to", fix))
+    check.fail(found, "a server that this account may write to", fix)
 }
 
 /// Checks that the job's sessions can declare TIMESTAMP columns exactly. MySQL 5.7 reserves that setting for `SUPER`.
