@@ -112,11 +112,13 @@ fn job_readings(
     if judged.situation != JobSituation::Stopped {
         readings.push((AlertRule::Expiry, logins(job, health, now_ms)));
         readings.push((AlertRule::Standby, standby(job)));
-        let mut on_target = job.running().and_then(|brief| brief.site_warning);
-        let on_source = on_target.take_if(|code| *code == ErrorCode::SourceReplicaStopped);
-        for (rule, warning) in [(AlertRule::TargetFailover, on_target), (AlertRule::SourceReplica, on_source)] {
-            readings.push((rule, warning.map(|code| Present(Some(code)))));
-        }
+        let site_warning = job.running().and_then(|brief| brief.site_warning);
+        readings.push((AlertRule::TargetFailover, site_warning.map(|code| Present(Some(code)))));
+        let stopped = job.running().filter(|brief| brief.is_source_stopped);
+        readings.push((
+            AlertRule::SourceReplica,
+            stopped.map(|_| Present(Some(ErrorCode::SourceReplicaStopped))),
+        ));
     }
     readings
 }

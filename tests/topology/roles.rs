@@ -261,13 +261,14 @@ fn p21_replica_that_has_filtered_rows_takes_over_only_with_a_resync() {
     site.await_caught_up(standby);
     ignore("");
     await_problem("could not take over: it had replication filters");
+    assert!(drill.run(NEW, &["check", "shop.toml"]).contains("it had replication filters"));
 
     site.crash();
     let status = await_problem("had replication filters as a replica");
     assert_eq!(status["caught_up"], false);
     drill.assert_refused(NEW, &["promote", "shop", "--check"], "had replication filters");
-    sql(standby, &fix_sql(&status["problem"])[0]);
     drill.run(NEW, &["resync", "shop", "--yes"]);
+    sql(standby, &fix_sql(&status["problem"])[0]);
     drill.await_equal();
     drill.await_flow();
 }

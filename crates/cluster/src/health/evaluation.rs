@@ -173,7 +173,9 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
     let is_reading = job.phase.has_started() && !is_failing;
     let purge_in_ms = purge_in_ms(job, &subject, context).filter(|ms| *ms > 0 || !is_reading);
     let alert = context.alerted.get(&subject).copied();
-    let has_site_warning = job.running().is_some_and(|brief| brief.site_warning.is_some());
+    let has_site_warning = job
+        .running()
+        .is_some_and(|brief| brief.site_warning.is_some() || brief.is_source_stopped);
     let has_warning = has_site_warning
         || purge_in_ms.is_some()
         || alert.is_some()

@@ -107,9 +107,12 @@ pub struct TaskBrief {
     /// See [`SinkStatus::stale`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stale: bool,
-    /// The most urgent of `SinkStatus::warnings` that needs an operator now.
+    /// The most urgent of `SinkStatus::warnings` about the target that needs an operator now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_warning: Option<ErrorCode>,
+    /// Whether the source is a replica that is not replicating.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_source_stopped: bool,
     /// Rows per second, as a whole number.
     pub rows_per_s: u64,
     /// Why the sink is blocked, or its latest error while it is starting. Truncated.
@@ -140,6 +143,12 @@ impl TaskBrief {
     pub fn new(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;
         let newest = newest.filter(|_| is_starting).map(ErrorReport::text);
+        let urgent = status
+            .warnings
+            .iter()
+            .map(|warning| warning.code)
+            .filter(|code| is_urgent(*code));
+        let (on_source, on_target): (Vec<_>, Vec<_>) = urgent.partition(|code| *code == ErrorCode::SourceReplicaStopped);
         Self {
             incarnation,
             epoch: status.epoch,
@@ -148,7 +157,8 @@ impl TaskBrief {
             is_caught_up: status.caught_up,
             is_stalled: status.is_stalled,
             is_stale: status.stale.is_some(),
-            site_warning: (status.warnings.iter().map(|warning| warning.code)).find(|code| is_urgent(*code)),
+            site_warning: on_target.first().copied(),
+            is_source_stopped: !on_source.is_empty(),
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status
                 .reason

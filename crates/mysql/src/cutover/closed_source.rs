@@ -53,15 +53,13 @@ async fn writable_server(connector: &Connector, spec: &JobSpec, uses_offline_mod
     {
         return Ok(Some(open.address));
     }
-    if !uses_offline_mode {
-        return Ok(None);
-    }
     let server = servers.choose().await?;
     let mut session = session::connect(&server).await?;
     let [offline, super_read_only] = ["offline_mode", "super_read_only"].map(|name| session.flavor().global_or_off(name));
-    let stops_definers = session.first(format!("SELECT {offline} OR {super_read_only}")).await?;
+    let sql = format!("SELECT @@GLOBAL.read_only, {offline} OR {super_read_only}");
+    let (is_read_only, stops_definers) = session.first::<(bool, bool)>(sql).await?.unwrap_or_default();
     session.close().await;
-    Ok((stops_definers != Some(true)).then(|| address(&server)))
+    Ok((!is_read_only || uses_offline_mode && !stops_definers).then(|| address(&server)))
 }
 
 /// Follows the old source's binlog from `reader.from` until it finds a transaction that changes rows of the job's tables and was

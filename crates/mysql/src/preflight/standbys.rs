@@ -41,7 +41,7 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
-            Ok(Ok(standby)) => compare(primary, &standby, &listed).await,
+            Ok(Ok(standby)) => compare(primary, &standby, &listed, spec).await,
             Ok(Err(obstacle)) => Err(obstacle),
             Err(_) => Err((
                 "the server does not respond".into(),
@@ -61,7 +61,11 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
 /// Returns a standby's probe, or an obstacle if the task could not use that standby.
 async fn inspect(server: &Database, spec: &JobSpec, task: Task) -> Result<ServerProbe, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
-    let probe = topology::read(&mut session, &Purpose::Read, ProbeDepth::Comparison).await;
+    let purpose = match task {
+        Task::Source => Purpose::Read,
+        Task::Sink => Purpose::write(&spec.name, spec.sink.meta_schema()),
+    };
+    let probe = topology::read(&mut session, &purpose, ProbeDepth::Comparison).await;
     let probe = probe.map_err(classify_problem)?;
     if let Some(grant) = &probe.missing_grant {
         let fix = Action::sql(grant.clone()).note("Run this on the primary.");
@@ -97,14 +101,19 @@ async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), S
 
 /// Checks how a standby follows the primary. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
-async fn compare(primary: &mut Session, standby: &ServerProbe, listed: &[ServerProbe]) -> Result<(), StandbyProblem> {
+async fn compare(
+    primary: &mut Session,
+    standby: &ServerProbe,
+    listed: &[ServerProbe],
+    spec: &JobSpec,
+) -> Result<(), StandbyProblem> {
     let head = topology::read(primary, &Purpose::Read, ProbeDepth::Comparison).await;
     let head = head.map_err(classify_problem)?;
     let errant = standby.executed.subtract(&head.executed);
     // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
     if errant.is_empty() || standby.membership != GroupMembership::None {
-        let flaw = standby_flaw(standby, &head, listed);
-        return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix.into())));
+        let flaw = standby_flaw(standby, &head, listed, &spec.name, spec.sink.meta_schema());
+        return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix)));
     }
     let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";
     Err((

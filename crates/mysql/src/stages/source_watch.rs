@@ -69,7 +69,7 @@ fn publish(
     mut heartbeat: SourceHeartbeat,
     mut warning: Option<Diagnostic>,
 ) {
-    heartbeat.doubt = heartbeat.doubt.or(warning.take_if(|warning| is_urgent(warning.code)));
+    heartbeat.doubt = heartbeat.doubt.or_else(|| warning.take_if(|warning| is_urgent(warning.code)));
     warnings.send_replace(warning);
     heartbeats.send_replace(heartbeat);
 }

@@ -168,9 +168,7 @@ fn channel(row: &TextRow) -> Channel {
         is_started: value("Replica_IO_Running") != "No",
         is_connected: value("Replica_IO_Running") == "Yes",
         is_applying,
-        has_filters: row
-            .iter()
-            .any(|(name, rule)| name.starts_with("Replicate_") && !rule.is_empty()),
+        has_filters: row.iter().any(|(column, rules)| Channel::is_filter(column, rules)),
         has_backlog: is_applying && received != applied,
     }
 }

@@ -165,11 +165,12 @@ fn choose_target<'a>(
     if let Some(reason) = site.refusal.as_ref().filter(|_| was_writable && !takes_writes(site, best)) {
         return Err(refusal::unasked(best, reason));
     }
-    if best.has_filtered(job) {
+    let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
+    let shows_filters = is_new && best.channels.iter().any(|channel| channel.has_filters && !channel.is_started);
+    if shows_filters || best.has_filtered(job) {
         return Err(refusal::filtered(best, job, meta_schema));
     }
     // The relay log may hold commits of the job, which the job would otherwise apply a second time.
-    let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
     if is_new && best.channels.iter().any(|channel| channel.has_backlog) {
         return Err(refusal::backlog(best));
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
 use crate::ids::{Epoch, Incarnation, JobName};
+use crate::scope::selection::SYSTEM_SCHEMAS;
 use crate::stream::TransactionSet;
 
 /// `read_only` is not a role, because a whole standby site is read-only.
@@ -110,6 +111,7 @@ pub struct Channel {
     pub is_started: bool,
     pub is_connected: bool,
     pub is_applying: bool,
+    /// See [`Channel::is_filter`].
     pub has_filters: bool,
     /// The applier is running, and has not finished the relay log.
     pub has_backlog: bool,
@@ -153,6 +155,19 @@ impl From<ServerProbe> for SiteProbes {
 }
 
 impl Channel {
+    /// Whether a column of `SHOW REPLICA STATUS` is a filter that could drop a job's rows. No job writes to a system schema.
+    pub fn is_filter(column: &str, rules: &str) -> bool {
+        let is_system = |schema: &str| SYSTEM_SCHEMAS.contains(&schema.replace('\\', "").as_str());
+        let is_harmless = |rule: &str| match column {
+            "Replicate_Ignore_DB" => is_system(rule),
+            "Replicate_Ignore_Table" | "Replicate_Wild_Ignore_Table" => {
+                rule.split_once('.').is_some_and(|(schema, _)| is_system(schema))
+            }
+            _ => false,
+        };
+        column.starts_with("Replicate_") && !rules.is_empty() && !rules.split(',').all(is_harmless)
+    }
+
     pub(super) fn is_from(&self, server: &ServerProbe) -> bool {
         match self.source_id {
             0 => self.source == server.address,

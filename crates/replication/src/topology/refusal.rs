@@ -4,7 +4,7 @@ use itertools::Itertools;
 use peer_schema::quote;
 
 use crate::diagnostic::redactable::Redactable;
-use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy, Side};
+use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use crate::ids::JobName;
 use crate::redactable;
 use crate::topology::probe::{ServerProbe, ServerRole, SiteProbes};
@@ -169,9 +169,15 @@ pub(super) fn filtered(server: &ServerProbe, job: &JobName, meta_schema: &str) -
         "{} had replication filters as a replica, and so may lack rows",
         server.address
     );
-    let fix = forget_filters(server, job, meta_schema)
-        .at(Side::Target, &server.address)
-        .then(Remedy::Resync);
+    // The job continues after the statements, so the request must be stored by then.
+    let mut fix = Action::job_command("resync", &[]);
+    if server.has_filters() {
+        fix = fix.then(Action::sql("STOP REPLICA; RESET REPLICA ALL").on(Side::Target));
+    }
+    if server.has_filtered(job) {
+        fix = fix.then(forget_filters(server, job, meta_schema));
+    }
+    let fix = fix.at(Side::Target, &server.address);
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 

@@ -46,6 +46,11 @@ fn stopped(channel: &mut Channel) {
     (channel.is_started, channel.is_connected) = (false, false);
 }
 
+fn halted(channel: &mut Channel) {
+    stopped(channel);
+    channel.is_applying = false;
+}
+
 /// The member `id` of a group whose first member is the primary, as it sees the states of all members.
 fn member(id: u32, mode: WriteMode, states: &[&str]) -> ServerProbe {
     let member = |(number, state): (u32, &&str)| GroupMember {
@@ -226,9 +231,9 @@ fn writable_replica_is_written_only_if_it_heads_its_site() {
     assert_eq!(write(list([replica(1, ReadOnly, 2), replica(2, Open, 1)])), Ok(2));
     let orphan = with_channel(server(2, Open), 1, |channel| channel.is_connected = false);
     assert_eq!(write(list([orphan])), Err(NoPrimary));
-    let halted = with_channel(server(2, Open), 1, stopped);
-    assert_eq!(write(list([halted.clone()])), Ok(2));
-    assert_eq!(write(list([halted, server(1, ReadOnly)])), Ok(1));
+    let promoted = with_channel(server(2, Open), 1, stopped);
+    assert_eq!(write(list([promoted.clone()])), Ok(2));
+    assert_eq!(write(list([promoted, server(1, ReadOnly)])), Ok(1));
 }
 
 #[test]
@@ -249,11 +254,16 @@ fn target_that_becomes_a_replica_is_left_even_if_it_stays_writable() {
 fn source_replica_that_falls_behind_for_good_is_reported() {
     let code = |server| source_warning(&server).map(|warning| warning.code);
     let stuck = |mode| with_channel(server(2, mode), 1, |channel| channel.is_applying = false);
-    for server in [stuck(Open), stuck(ReadOnly), with_channel(server(2, ReadOnly), 1, stopped)] {
+    let cut_off = [
+        with_channel(server(2, ReadOnly), 1, halted),
+        with_channel(server(2, Open), 1, stopped),
+        with_channel(server(2, Open), 1, |channel| channel.is_connected = false),
+    ];
+    for server in cut_off.into_iter().chain([stuck(Open), stuck(ReadOnly)]) {
         assert_eq!(code(server), Some(ErrorCode::SourceReplicaStopped));
     }
     assert_eq!(code(replica(2, ReadOnly, 1)), None);
-    assert_eq!(code(with_channel(server(2, Open), 1, stopped)), None);
+    assert_eq!(code(with_channel(server(2, Open), 1, halted)), None);
 }
 
 #[test]
@@ -349,7 +359,8 @@ fn listed_mariadb_source_must_log_what_it_replicates() {
 
 #[test]
 fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
-    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &[replica(3, ReadOnly, 1), server(4, ReadOnly)]);
+    let listed = [replica(3, ReadOnly, 1), server(4, ReadOnly)];
+    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &listed, &job(), "m");
     for fit in [
         replica(2, ReadOnly, 1),
         replica(2, ReadOnly, 3),
@@ -438,6 +449,25 @@ fn server_that_has_filtered_is_recorded_and_never_takes_over() {
     );
     assert_eq!(write(recorded(server(2, Open))), Err(NoPrimary));
     assert_eq!(write(list([recorded(server(2, Open))])), Err(NoPrimary));
+
+    let mut unrecorded = fenced(with_channel(server(2, Open), 1, stopped), 1, 1, false);
+    unrecorded.channels[0].has_filters = true;
+    assert_eq!(write(unrecorded), Err(NoPrimary));
+}
+
+#[test]
+fn only_filters_that_ignore_system_schemas_are_harmless() {
+    for (column, rules, is_filter) in [
+        ("Replicate_Ignore_DB", "mysql,sys", false),
+        ("Replicate_Wild_Ignore_Table", "mysql.%,performance\\_schema.%", false),
+        ("Replicate_Do_DB", "", false),
+        ("Source_Host", "db1", false),
+        ("Replicate_Ignore_Table", "mysql.user,shop.orders", true),
+        ("Replicate_Do_DB", "mysql", true),
+        ("Replicate_Ignore_Server_Ids", "7", true),
+    ] {
+        assert_eq!(Channel::is_filter(column, rules), is_filter, "{column} = {rules}");
+    }
 }
 
 #[test]

@@ -42,15 +42,7 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         Diagnostic::stating(ErrorCode::UnfitStandby, format!("database {address}"), sentence, fix).with_server(address)
     };
     warnings.extend(site.answered.iter().filter_map(|standby| {
-        let (finding, fix) = match standby_flaw(standby, current, &site.answered) {
-            Some((finding, fix)) => (finding, fix.into()),
-            None if standby.has_filtered(job) => (
-                "it had replication filters, and so may lack rows",
-                Action::manual("rebuild it from a backup of the primary")
-                    .then(forget_filters(standby, job, meta_schema).at(Side::Target, &current.address)),
-            ),
-            None => return None,
-        };
+        let (finding, fix) = standby_flaw(standby, current, &site.answered, job, meta_schema)?;
         Some(unfit(&standby.address, finding, fix))
     }));
     let silent = site.silent.iter().filter(|address| **address != current.address);
@@ -61,6 +53,24 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
 
 /// Returns why a listed server would lack or add rows if it took over from `primary`, and the fix. It may follow one of the `listed`.
 pub fn standby_flaw(
+    standby: &ServerProbe,
+    primary: &ServerProbe,
+    listed: &[ServerProbe],
+    job: &JobName,
+    meta_schema: &str,
+) -> Option<(&'static str, Action)> {
+    match replication_flaw(standby, primary, listed) {
+        Some((finding, fix)) => Some((finding, fix.into())),
+        None if standby.has_filtered(job) => {
+            let forget = forget_filters(standby, job, meta_schema).at(Side::Target, &primary.address);
+            let fix = Action::manual("rebuild it from a backup of the primary").then(forget);
+            Some(("it had replication filters, and so may lack rows", fix))
+        }
+        None => None,
+    }
+}
+
+fn replication_flaw(
     standby: &ServerProbe,
     primary: &ServerProbe,
     listed: &[ServerProbe],
@@ -132,9 +142,14 @@ pub fn lost_commits(former_uuid: &str, former: (Seq, &TransactionSet), primary: 
 /// Returns a warning about the server that a job reads.
 pub fn source_warning(current: &ServerProbe) -> Option<Diagnostic> {
     let is_stuck = |channel: &Channel| channel.is_connected && !channel.is_applying;
+    // A writable server whose channel is stopped altogether has been promoted.
+    let is_cut_off = |channel: &Channel| channel.is_started || channel.is_applying || !current.accepts_writes();
     let finding = if current.channels.iter().any(is_stuck) {
         "does not apply its primary's transactions"
-    } else if current.role() == ServerRole::Replica && !current.accepts_writes() && current.live_upstream().is_none() {
+    } else if current.role() == ServerRole::Replica
+        && current.live_upstream().is_none()
+        && current.channels.iter().any(is_cut_off)
+    {
         "is not connected to its primary"
     } else {
         // A writable server outside a group is read whatever its channels are.
