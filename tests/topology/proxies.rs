@@ -58,10 +58,14 @@ fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p21_jobs_and_copies_work_through_router_without_tls() {
-    for mode in [["DISABLED", "DISABLED"], ["DISABLED", "REQUIRED"], ["REQUIRED", "DISABLED"]] {
+fn p14_router_without_tls_works_only_while_the_server_has_cached_the_password() {
+    for (mode, refusal) in [
+        (["DISABLED", "DISABLED"], "set its client_ssl_mode to PREFERRED"),
+        (["DISABLED", "REQUIRED"], "set its client_ssl_mode to PREFERRED"),
+        (["REQUIRED", "DISABLED"], "Access denied"),
+    ] {
         let drill = behind_routers(mode);
-        println!("UNCACHED {mode:?} {:?}", drill.try_run(OLD, &["check", "shop.toml"]));
+        drill.assert_refused(OLD, &["check", "shop.toml"], refusal);
         for (peer, site, side) in [(OLD, &drill.source, "source"), (NEW, &drill.target, "target")] {
             let secret = drill.peers.members[peer].data_dir().join(format!("secrets/shop-{side}.toml"));
             let secret: toml::Table = std::fs::read_to_string(secret).unwrap().parse().unwrap();
@@ -75,6 +79,22 @@ fn p21_jobs_and_copies_work_through_router_without_tls() {
         }
         replicate_copy_and_switch(&drill);
     }
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_router_that_gains_tls_can_be_trusted_without_the_password() {
+    let mut drill = behind_routers(["DISABLED", "PREFERRED"]);
+    for site in [&mut drill.source, &mut drill.target] {
+        site.start_router(["PREFERRED", "PREFERRED"], &[]);
+    }
+    for (peer, secret) in [(OLD, "shop-source"), (NEW, "shop-target")] {
+        drill.assert_refused(peer, &["check", "shop.toml"], &format!("peer secret trust {secret}"));
+        let data = drill.peers.members[peer].data_dir().display().to_string();
+        drill.run(peer, &["secret", "trust", secret, "--data-dir", &data]);
+    }
+    drill.submit();
+    drill.await_flow();
 }
 
 #[test]
