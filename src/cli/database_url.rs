@@ -149,6 +149,9 @@ impl DatabaseUrl {
         };
         let mut url = Self::parse_single(&format!("{scheme}://{account}{first}{tail}"))?;
         for other in others.split(',') {
+            if other.parse::<u16>().is_ok() {
+                return Err(("host", "a port without a host".to_owned()));
+            }
             let other = Self::parse_single(&format!("{scheme}://{other}"))?;
             url.others.push((other.host, other.port));
         }
@@ -295,6 +298,7 @@ mod tests {
             ("me:secret@old/shop", "scheme"),
             ("kafka://old/shop", "scheme"),
             ("mysql://me:secret@old,old:3306/shop", "host"),
+            ("mysql://me:secret@old:3306,3307/shop", "host"),
             ("mysql://me:secret@a,b,c,d,e,f,g,h,i,j/shop", "host"),
             ("mysql://me:secret@old/shop/orders", "schema"),
             ("mysql://me:secret@old//shop/", "schema"),

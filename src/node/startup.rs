@@ -502,10 +502,13 @@ fn start_job_table(
     let view = jobs.watch();
     me.connector().last_fences().provide(move |job| {
         let view = view.borrow();
-        view.get(job)?.claim.as_ref().map(|claim| LastFence {
+        let record = view.get(job)?;
+        let resync_version = || record.job_spec().map_or(0, |spec| spec.scope().full_resync_version());
+        record.claim.as_ref().map(|claim| LastFence {
             server_uuid: claim.target_uuid.clone(),
             incarnation: claim.incarnation,
             epoch: claim.epoch,
+            filtered: claim.filtered.barred(resync_version),
         })
     });
     let table = jobs.clone();

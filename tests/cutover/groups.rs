@@ -146,7 +146,7 @@ fn p1_keyless_rows_are_not_repeated_on_a_new_primary_with_an_older_position() {
     until("the row arrives", || (count(0) == "1").then_some(()));
     sites.on_site(0, &["SET GLOBAL super_read_only = ON"]);
     sites.replicate(second, first);
-    sites.on_site(2, &["STOP REPLICA", "SET GLOBAL read_only = OFF"]);
+    sites.on_site(2, &["STOP REPLICA", "RESET REPLICA ALL", "SET GLOBAL read_only = OFF"]);
     sites.cli(&["group", "switch", "db", "m2"]);
     TestCluster::await_job(sites.peers.any(), "1-0", "the job fails", |status| {
         assert_eq!(count(2), "1");

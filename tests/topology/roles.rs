@@ -207,6 +207,7 @@ fn p21_replica_as_source_gets_no_errant_transaction_and_blocks_a_promotion() {
     until("the alert fires", || {
         drill.run(NEW, &["alerts"]).contains("PEER2408").then_some(())
     });
+    assert!(drill.run(NEW, &["jobs"]).contains("shop: PEER2408"));
     let promoted = drill.run(NEW, &["promote", "shop", "--yes", "--allow-stronger-definers"]);
     assert!(
         promoted.contains("a replica does not show whether its primary runs the event"),
@@ -250,27 +251,50 @@ fn p21_replica_that_has_filtered_rows_takes_over_only_with_a_resync() {
     );
     let site = &drill.target;
     let standby = site.members[1];
-    let ignore = |tables| {
-        let change = format!("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = ({tables})");
+    // This filter excludes the meta schema too.
+    let keep_only = |tables| {
+        let change = format!("CHANGE REPLICATION FILTER REPLICATE_DO_TABLE = ({tables})");
         sql(standby, &format!("STOP REPLICA; {change}; START REPLICA"));
     };
     let await_problem = |words: &str| drill.await_status(words, |status| status["problem"].to_string().contains(words));
-    ignore("shop.orders");
+    keep_only("shop.other");
     await_problem("has replication filters");
     drill.await_flow();
     site.await_caught_up(standby);
-    ignore("");
+    keep_only("");
+    drill.await_flow();
+    site.await_caught_up(standby);
     await_problem("could not take over: it had replication filters");
     assert!(drill.run(NEW, &["check", "shop.toml"]).contains("it had replication filters"));
 
     site.crash();
     let status = await_problem("had replication filters as a replica");
     assert_eq!(status["caught_up"], false);
-    drill.assert_refused(NEW, &["promote", "shop", "--check"], "had replication filters");
+    drill.assert_refused(NEW, &["promote", "shop", "--check"], "peer resync shop");
     drill.run(NEW, &["resync", "shop", "--yes"]);
-    sql(standby, &fix_sql(&status["problem"])[0]);
     drill.await_equal();
     drill.await_flow();
+}
+
+#[test]
+#[ignore = "needs MySQL"]
+fn p21_check_names_the_standby_that_lacks_a_setting() {
+    const SETTING: &str = "SET GLOBAL explicit_defaults_for_timestamp";
+    let target = Site::start("new", Kind::Replicas("5.7"), 2);
+    let drill = Drill::new("setting", Site::single("old", "5.7"), target);
+    let standby = drill.target.members[1];
+    sql(drill.target.primary(), &format!("{SETTING} = ON"));
+    sql(standby, &format!("{SETTING} = OFF"));
+    drill.grant();
+    let advice = until("the check reaches the standby", || {
+        drill
+            .try_run(NEW, &["check", "shop.toml"])
+            .ok()
+            .filter(|text| text.contains(SETTING))
+    });
+    assert!(advice.contains(&format!("standby {}", address(standby))), "{advice}");
+    sql(standby, &format!("{SETTING} = ON"));
+    drill.submit();
 }
 
 #[test]

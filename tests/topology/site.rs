@@ -230,13 +230,18 @@ impl Site {
                         "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, \
                          MASTER_USER = 'root', MASTER_USE_GTID = slave_pos, MASTER_SSL = 0"
                     )
+                } else if series == "5.7" {
+                    format!(
+                        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'root', MASTER_AUTO_POSITION = 1"
+                    )
                 } else {
                     format!(
                         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'root', \
                          SOURCE_AUTO_POSITION = 1"
                     )
                 };
-                sql(member, &format!("SET GLOBAL read_only = ON; {change}; START REPLICA"));
+                let start = if series == "5.7" { "START SLAVE" } else { "START REPLICA" };
+                sql(member, &format!("SET GLOBAL read_only = ON; {change}; {start}"));
                 self.await_caught_up(member);
             }
         }

@@ -2,12 +2,14 @@
 
 use std::fmt::Write;
 
+use crate::commands::inspect::explain::title;
 use clap::Args;
 use peer_cluster::access::Role;
 use peer_cluster::health::evaluation::{ComparisonState, JobHealth};
 use peer_cluster::health::{Desired, JobPhase, JobSummary};
-use peer_cluster::job_table::VerifyBrief;
 use peer_cluster::job_table::merge::EffectiveState;
+use peer_cluster::job_table::{TaskBrief, VerifyBrief};
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::redactable;
 use serde::{Deserialize, Serialize};
@@ -97,7 +99,7 @@ impl JobLine {
             sink: OwnerView { peer: seen.sink_peer() },
             lag_ms: seen.lag_ms(now_ms),
             rows_per_s: brief.map(|brief| brief.rows_per_s as f64),
-            error: held.or_else(|| brief.and_then(|brief| brief.error.clone())),
+            error: held.or_else(|| brief?.error.clone()).or_else(|| site_warning(brief?)),
             verify: brief.and_then(|brief| brief.verify.clone()),
             health,
         }
@@ -109,6 +111,13 @@ fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
     let error = seen.fatal_error()?;
     let code = error.code();
     Some(redactable!("{code} {}", error.diagnostics.primary().sentence()))
+}
+
+fn site_warning(brief: &TaskBrief) -> Option<Redactable> {
+    let code = brief
+        .site_warning
+        .or(brief.is_source_stopped.then_some(ErrorCode::SourceReplicaStopped))?;
+    Some(format!("{code} {}", title(code).unwrap_or_default()).into())
 }
 
 impl ResponseText for JobsView {

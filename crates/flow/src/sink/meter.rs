@@ -194,6 +194,10 @@ impl SinkMeter {
         self.state.lock().status.warnings = warnings;
     }
 
+    pub fn add_filtered_servers(&self, uuids: Vec<String>) {
+        self.state.lock().status.filtered_servers.extend(uuids);
+    }
+
     /// Records commits that reached only a former primary. The warning lasts until the task ends.
     pub fn set_lost_commits(&self, warning: Diagnostic) {
         self.state.lock().lost_commits = Some(warning);

@@ -24,7 +24,7 @@ pub(crate) async fn check(
                 Purpose::Write { job, meta_schema, .. } => {
                     // For a writable server outside a group, the check of its channels mentions the grant.
                     let is_plain = server.accepts_writes() && !server.is_in_group();
-                    let mut warnings = target_warnings(server, &site, job, meta_schema).into_iter();
+                    let mut warnings = target_warnings(server, &site, job, meta_schema, &[]).into_iter();
                     warnings.find(|warning| !is_plain || warning.code != ErrorCode::RoleUnknown)
                 }
             };

@@ -2,7 +2,7 @@
 //! variable.
 
 use peer_replication::check::finding::Check;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side};
 use peer_replication::job::{JobSpec, Risk, SinkSpec};
 use peer_replication::stream::PositionForm;
 
@@ -191,6 +191,26 @@ pub(crate) async fn global(session: &mut Session, name: &str) -> Result<Option<S
 /// Returns a numeric global variable.
 pub(crate) async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
     Ok(global(session, name).await?.and_then(|value| value.parse().ok()))
+}
+
+/// Checks that the job's sessions can declare TIMESTAMP columns exactly. MySQL 5.7 reserves that setting for `SUPER`.
+pub(crate) async fn check_timestamp_defaults(session: &mut Session) -> Result<Option<Diagnostic>, Error> {
+    const VARIABLE: &str = "explicit_defaults_for_timestamp";
+    if !session.flavor().has_variable(VARIABLE) {
+        return Ok(None);
+    }
+    match session.ensure_settings(&[(VARIABLE, "ON")]).await {
+        Err(error) if error.is_missing_privilege() => {}
+        outcome => return outcome.map(|()| None),
+    }
+    let fix = session.flavor().advice(VARIABLE, "ON").on(Side::Target);
+    Ok(Some(
+        Check::new(ErrorCode::TargetPrivileges, "session settings on the target").fail(
+            format!("{VARIABLE} = OFF, which this account may not change"),
+            "ON: otherwise the target changes the defaults of TIMESTAMP columns",
+            fix.note("Or grant the account SUPER, which lets it write to every schema."),
+        ),
+    ))
 }
 
 #[cfg(test)]

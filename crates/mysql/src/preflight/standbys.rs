@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity};
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side};
 use peer_replication::job::database::address;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::topology::{GroupMembership, Purpose, ServerProbe, choose, standby_flaw};
@@ -38,10 +38,11 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
     )
     .await;
     let listed: Vec<ServerProbe> = answers.iter().flatten().flatten().cloned().collect();
+    let purpose = chosen.connector().last_fences().purpose(&spec.name, spec.sink.meta_schema());
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
-            Ok(Ok(standby)) => compare(primary, &standby, &listed, spec).await,
+            Ok(Ok(standby)) => compare(primary, &standby, &listed, purpose.filtered()).await,
             Ok(Err(obstacle)) => Err(obstacle),
             Err(_) => Err((
                 "the server does not respond".into(),
@@ -61,22 +62,27 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
 /// Returns a standby's probe, or an obstacle if the task could not use that standby.
 async fn inspect(server: &Database, spec: &JobSpec, task: Task) -> Result<ServerProbe, StandbyProblem> {
     let mut session = session::connect(server).await.map_err(classify_problem)?;
-    let purpose = match task {
-        Task::Source => Purpose::Read,
-        Task::Sink => Purpose::write(&spec.name, spec.sink.meta_schema()),
-    };
-    let probe = topology::read(&mut session, &purpose, ProbeDepth::Comparison).await;
+    let probe = topology::read(&mut session, &Purpose::Read, ProbeDepth::Comparison).await;
     let probe = probe.map_err(classify_problem)?;
     if let Some(grant) = &probe.missing_grant {
         let fix = Action::sql(grant.clone()).note("Run this on the primary.");
         return Err(("the account may not ask for the server's role".into(), fix));
     }
     choose(&probe.clone().into(), &Purpose::Read).map_err(|refusal| (refusal.found, refusal.fix))?;
-    if task == Task::Source {
-        check_binary_log(&mut session, spec).await?;
+    match task {
+        Task::Source => check_binary_log(&mut session, spec).await?,
+        Task::Sink => check_session_settings(&mut session).await?,
     }
     session.close().await;
     Ok(probe)
+}
+
+/// Unlike privileges, a server's variables are not replicated.
+async fn check_session_settings(session: &mut Session) -> Result<(), StandbyProblem> {
+    let failed = settings::check_timestamp_defaults(session).await.map_err(classify_problem)?;
+    failed.map_or(Ok(()), |failed| {
+        Err((failed.finding(), failed.fix.at(Side::Target, session.address())))
+    })
 }
 
 async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), StandbyProblem> {
@@ -105,15 +111,15 @@ async fn compare(
     primary: &mut Session,
     standby: &ServerProbe,
     listed: &[ServerProbe],
-    spec: &JobSpec,
+    filtered: &[String],
 ) -> Result<(), StandbyProblem> {
     let head = topology::read(primary, &Purpose::Read, ProbeDepth::Comparison).await;
     let head = head.map_err(classify_problem)?;
     let errant = standby.executed.subtract(&head.executed);
     // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
     if errant.is_empty() || standby.membership != GroupMembership::None {
-        let flaw = standby_flaw(standby, &head, listed, &spec.name, spec.sink.meta_schema());
-        return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix)));
+        let flaw = standby_flaw(standby, &head, listed, filtered);
+        return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix.into())));
     }
     let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";
     Err((

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use peer_flow::sink::{SinkMeter, StallSource};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::address;
-use peer_replication::topology::{ServerProbe, SiteObserver, SiteProbes, SiteRecord, choose, target_warnings};
+use peer_replication::topology::{FenceFlag, FlagObserver, ServerProbe, SiteProbes, choose, target_warnings};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -20,7 +20,7 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
     let own = address(target.database());
     meter.set_server(target.site().map(|_| own.clone()));
     let mut reachability = target.reachability();
-    let (began, mut observer) = (Instant::now(), SiteObserver::default());
+    let (began, mut observer) = (Instant::now(), FlagObserver::default());
     loop {
         let Reachability { doubt, probe, lost } = reachability.borrow_and_update().clone();
         if let Some(error) = lost {
@@ -35,7 +35,7 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
             return error;
         }
         if probe.is_none() {
-            observer = SiteObserver::default();
+            observer = FlagObserver::default();
         }
         if let Some(probe) = probe {
             if target.site().is_none()
@@ -43,10 +43,13 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
             {
                 return refused(refusal);
             }
-            let recorded = record(target, &observer.observe(began.elapsed(), &probe, &site, &target.job().name)).await;
-            let recorded = recorded.inspect_err(|error| debug!(%error, "cannot record the state of the target's site"));
+            let (job, meta_schema) = (&target.job().name, &target.sink().meta_schema);
+            meter.add_filtered_servers(site.filtering(&probe));
+            let recorded = record(target, &observer.observe(began.elapsed(), &probe, job)).await;
+            let recorded = recorded.inspect_err(|error| debug!(%error, "cannot record whether the target is a standby"));
             if !matches!(recorded, Ok(true)) {
-                meter.set_site_warnings(target_warnings(&probe, &site, &target.job().name, &target.sink().meta_schema));
+                let purpose = target.database().connector().last_fences().purpose(job, meta_schema);
+                meter.set_site_warnings(target_warnings(&probe, &site, job, meta_schema, purpose.filtered()));
             }
         }
         tokio::select! {
@@ -76,10 +79,10 @@ fn require_chosen(target: &TargetSpec, site: &SiteProbes, own: &str) -> Result<(
 }
 
 /// Returns whether the probe is now outdated.
-async fn record(target: &TargetSpec, records: &[SiteRecord]) -> Result<bool, Error> {
+async fn record(target: &TargetSpec, flags: &[FenceFlag]) -> Result<bool, Error> {
     let meta = Meta::new(&target.sink().meta_schema);
-    for record in records {
-        fence_server::amend(&mut *target.pool().borrow().await?, &meta, target.job(), record).await?;
+    for flag in flags {
+        fence_server::set_flag(&mut *target.pool().borrow().await?, &meta, target.job(), *flag).await?;
     }
-    Ok(records.iter().any(|record| matches!(record, SiteRecord::IsStandby(_))))
+    Ok(flags.iter().any(|flag| matches!(flag, FenceFlag::IsStandby(_))))
 }

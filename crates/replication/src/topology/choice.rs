@@ -26,6 +26,8 @@ pub struct LastFence {
     pub server_uuid: String,
     pub incarnation: Incarnation,
     pub epoch: Epoch,
+    /// The UUIDs of the servers that may lack rows because of replication filters. Empty while a resync is waiting to begin.
+    pub filtered: Vec<String>,
 }
 
 impl Purpose {
@@ -34,6 +36,14 @@ impl Purpose {
             job: job.clone(),
             meta_schema: meta_schema.to_owned(),
             last: None,
+        }
+    }
+
+    /// See [`LastFence::filtered`].
+    pub fn filtered(&self) -> &[String] {
+        match self {
+            Self::Write { last: Some(last), .. } => &last.filtered,
+            Self::Write { last: None, .. } | Self::Read => &[],
         }
     }
 }
@@ -146,13 +156,13 @@ fn choose_target<'a>(
     });
     let Some((best, others)) = heads.split_first() else {
         return Err(match former.first() {
-            Some(former) => refusal::former_primary(former, job, meta_schema),
+            Some(former) => refusal::former_primary(former, meta_schema),
             None => refusal::no_target(site, job, meta_schema),
         });
     };
     let is_rival = |other: &&&ServerProbe| {
-        // The primary of a standby site is always read-only, so that does not show that it was demoted.
-        let is_standby = other.mode == WriteMode::ReadOnly && other.own_fence(job).is_some_and(|fence| fence.is_standby);
+        // The primary of a standby site is always read-only, so that does not show which server it is.
+        let is_standby = other.mode == WriteMode::ReadOnly && other.fences.get(job).is_some_and(|fence| fence.is_standby);
         // A failback job begins in a read-only site, where a former primary may have been left behind.
         let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
         let is_tied = other.mode == best.mode && !(latest.is_none() && is_behind && !best.accepts_writes());
@@ -167,8 +177,8 @@ fn choose_target<'a>(
     }
     let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
     let shows_filters = is_new && best.channels.iter().any(|channel| channel.has_filters && !channel.is_started);
-    if shows_filters || best.has_filtered(job) {
-        return Err(refusal::filtered(best, job, meta_schema));
+    if shows_filters || last.is_some_and(|last| last.filtered.contains(&best.server_uuid)) {
+        return Err(refusal::filtered(best, job));
     }
     // The relay log may hold commits of the job, which the job would otherwise apply a second time.
     if is_new && best.channels.iter().any(|channel| channel.has_backlog) {
@@ -197,13 +207,15 @@ fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
     }
 }
 
-/// Whether the job has written to this server, and later to another one from which this server has not replicated.
+/// Whether any job has written to this server, and later to another one from which this server has not replicated.
 pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, job: &JobName, last: Option<&LastFence>) -> bool {
-    let Some(own) = server.own_fence(job).filter(|_| server.membership == GroupMembership::None) else {
-        return false;
+    let has_moved_on = |name: &JobName| {
+        let Some(own) = server.own_fence(name) else { return false };
+        let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(name));
+        let own_age = (own.incarnation, own.epoch);
+        let last = last.filter(|_| name == job);
+        recorded.any(|fence| fence.server_uuid != own.server_uuid && (fence.incarnation, fence.epoch) > own_age)
+            || last.is_some_and(|last| last.server_uuid != own.server_uuid && (last.incarnation, last.epoch) >= own_age)
     };
-    let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(job));
-    let own_age = (own.incarnation, own.epoch);
-    recorded.any(|fence| fence.server_uuid != own.server_uuid && (fence.incarnation, fence.epoch) > own_age)
-        || last.is_some_and(|last| last.server_uuid != own.server_uuid && (last.incarnation, last.epoch) >= own_age)
+    server.membership == GroupMembership::None && server.fences.keys().any(has_moved_on)
 }

@@ -4,14 +4,14 @@
 //! server is read, written to or unlocked.
 
 mod choice;
+mod fence_flags;
 mod probe;
 mod refusal;
-mod site_record;
 #[cfg(test)]
 mod tests;
 mod warning;
 
 pub use choice::{LastFence, Purpose, choose, is_successor, is_superseded};
+pub use fence_flags::{FenceFlag, FlagObserver};
 pub use probe::{Channel, FenceServer, GroupMember, GroupMembership, ServerProbe, ServerRole, SiteProbes, WriteMode};
-pub use site_record::{SiteObserver, SiteRecord};
 pub use warning::{is_urgent, lost_commits, source_warning, standby_flaw, target_warnings};

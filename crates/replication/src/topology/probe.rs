@@ -127,9 +127,6 @@ pub struct FenceServer {
     pub is_standby: bool,
     /// Whether the site is meant to replicate from another server while the job writes to it; `None` until the job's account may ask.
     pub allows_channels: Option<bool>,
-    /// Whether the job has seen replication filters on the server that holds this copy, which may therefore lack rows.
-    #[serde(default)]
-    pub has_filtered: bool,
 }
 
 /// One round of probes of the servers that a job names for one side.
@@ -143,6 +140,23 @@ pub struct SiteProbes {
     pub is_list: bool,
     /// Why a server that is running could not be asked, such as a refused login.
     pub refusal: Option<Diagnostic>,
+}
+
+impl SiteProbes {
+    /// Returns the UUIDs of the servers that have replication filters, or follow one that has. `primary` may have any.
+    pub fn filtering(&self, primary: &ServerProbe) -> Vec<String> {
+        let standbys = || {
+            self.answered
+                .iter()
+                .filter(|server| server.server_uuid != primary.server_uuid)
+        };
+        let is_filtering =
+            |server: &&ServerProbe| server.has_filters() || standbys().any(|relay| relay.has_filters() && server.follows(relay));
+        standbys()
+            .filter(is_filtering)
+            .map(|server| server.server_uuid.clone())
+            .collect()
+    }
 }
 
 impl From<ServerProbe> for SiteProbes {
@@ -295,10 +309,6 @@ impl ServerProbe {
 
     pub(super) fn has_filters(&self) -> bool {
         self.channels.iter().any(|channel| channel.has_filters)
-    }
-
-    pub(super) fn has_filtered(&self, job: &JobName) -> bool {
-        self.fences.get(job).is_some_and(|fence| fence.has_filtered)
     }
 
     /// Returns the job's row if, as far as this server knows, the job last took its fence here.

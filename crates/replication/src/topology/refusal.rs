@@ -24,17 +24,6 @@ pub(super) fn amend_fence(job: &JobName, meta_schema: &str, assignment: &str) ->
     format!("UPDATE {table} SET {assignment} WHERE job = {}", quote::text(&job.0))
 }
 
-/// Returns the statement that forgets a server's replication filters.
-pub(super) fn forget_filters(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Action {
-    Action::sql(format!(
-        "DELETE FROM {} WHERE job = {} AND server_uuid = {}",
-        quote::qualified(meta_schema, "filtered_server"),
-        quote::text(&job.0),
-        quote::text(&server.server_uuid)
-    ))
-    .on(Side::Target)
-}
-
 fn describe(server: &ServerProbe) -> String {
     let ServerProbe { address, channels, .. } = server;
     match (server.role(), server.live_upstream()) {
@@ -153,31 +142,33 @@ pub(super) fn unasked(best: &ServerProbe, reason: &Diagnostic) -> Diagnostic {
     Diagnostic::stating(ErrorCode::SourceFailover, "hosts", sentence, reason.fix.clone())
 }
 
-pub(super) fn former_primary(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Diagnostic {
+pub(super) fn former_primary(server: &ServerProbe, meta_schema: &str) -> Diagnostic {
     let sentence = format!(
-        "{} is a former primary: the job has since written to another server, from which this one has not replicated",
+        "{} is a former primary: a job has since written to another server, from which this one has not replicated",
         server.address
     );
+    let forget = format!(
+        "UPDATE {} SET server_uuid = ''",
+        quote::qualified(meta_schema, "fence_server")
+    );
     let fix = Action::manual(format!("only if {} is to be the primary again", server.address))
-        .then(Action::sql(amend_fence(job, meta_schema, "server_uuid = ''")))
+        .then(Action::sql(forget))
         .note("Otherwise bring back the newer primary.");
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 
-pub(super) fn filtered(server: &ServerProbe, job: &JobName, meta_schema: &str) -> Diagnostic {
+pub(super) fn filtered(server: &ServerProbe, job: &JobName) -> Diagnostic {
     let sentence = format!(
         "{} had replication filters as a replica, and so may lack rows",
         server.address
     );
-    // The job continues after the statements, so the request must be stored by then.
-    let mut fix = Action::job_command("resync", &[]);
+    let mut fix = Action::job_command("resync", &[]).for_job(job);
+    // The job continues after this statement, so the request must be stored by then.
     if server.has_filters() {
-        fix = fix.then(Action::sql("STOP REPLICA; RESET REPLICA ALL").on(Side::Target));
+        let reset = Action::sql("STOP REPLICA; RESET REPLICA ALL").on(Side::Target);
+        fix = fix.then(reset.at(Side::Target, &server.address));
     }
-    if server.has_filtered(job) {
-        fix = fix.then(forget_filters(server, job, meta_schema));
-    }
-    let fix = fix.at(Side::Target, &server.address);
+    let fix = fix.note("Then rebuild the replicas that already have those rows.");
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 

@@ -86,7 +86,6 @@ fn fenced(mut server: ServerProbe, on: u32, epoch: u64, is_standby: bool) -> Ser
         epoch: Epoch(epoch),
         is_standby,
         allows_channels: Some(false),
-        has_filtered: false,
     };
     server.fences.insert(job(), fence);
     server
@@ -288,6 +287,7 @@ fn two_detached_servers_need_evidence() {
     assert_eq!(write(pair(Open, Open, false)), Err(SeveralPrimaries));
     assert_eq!(write(pair(ReadOnly, ReadOnly, true)), Err(SeveralPrimaries));
     assert_eq!(write(pair(ReadOnly, Open, true)), Err(SeveralPrimaries));
+    assert_eq!(write(pair(Open, ReadOnly, true)), Err(SeveralPrimaries));
     assert_eq!(write(list([fenced(server(1, ReadOnly), 1, 4, true), server(2, Open)])), Ok(1));
 }
 
@@ -297,7 +297,7 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
     let primary = executed(fenced(server(2, ReadOnly), 2, 5, true), 7);
     let site = list([former.clone(), primary.clone()]);
     assert_eq!(write(site.clone()), Ok(2));
-    let warnings = target_warnings(&primary, &site, &job(), "peer_meta");
+    let warnings = target_warnings(&primary, &site, &job(), "peer_meta", &[]);
     assert!(warnings[0].found.contains("db1 has transactions that db2 lacks") && warnings[0].found.ends_with(":8-9"));
     assert_eq!(
         write(list([former.clone(), fenced(replica(3, ReadOnly, 2), 2, 5, true)])),
@@ -311,11 +311,18 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
             server_uuid: format!("uuid{server}"),
             incarnation: Incarnation(2),
             epoch: Epoch(epoch),
+            filtered: Vec::new(),
         }),
     };
     let alone = former.into();
     assert_eq!(chosen(&alone, &after(2, 5)), Err(NoPrimary));
     assert_eq!((chosen(&alone, &after(1, 5)), chosen(&alone, &after(2, 3))), (Ok(1), Ok(1)));
+}
+
+#[test]
+fn new_job_learns_from_another_that_a_server_is_a_former_primary() {
+    let site = list([fenced(server(1, Open), 1, 4, true), fenced(server(2, ReadOnly), 2, 5, true)]);
+    assert_eq!(chosen(&site, &Purpose::write(&JobName("new".into()), "m")), Ok(2));
 }
 
 #[test]
@@ -360,7 +367,7 @@ fn listed_mariadb_source_must_log_what_it_replicates() {
 #[test]
 fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
     let listed = [replica(3, ReadOnly, 1), server(4, ReadOnly)];
-    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &listed, &job(), "m");
+    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &listed, &[]);
     for fit in [
         replica(2, ReadOnly, 1),
         replica(2, ReadOnly, 3),
@@ -404,7 +411,7 @@ fn account_without_the_grant_keeps_its_only_server_and_is_told() {
         (write(server.clone()), write(list([server.clone()]))),
         (Ok(1), Err(NoPrimary))
     );
-    let warnings = target_warnings(&server, &SiteProbes::default(), &job(), "peer_meta");
+    let warnings = target_warnings(&server, &SiteProbes::default(), &job(), "peer_meta", &[]);
     assert_eq!(warnings[0].code, ErrorCode::RoleUnknown);
     assert_eq!(write(denied(member(2, SuperReadOnly, &[]))), Err(NoPrimary));
     assert_eq!(read(denied(member(2, SuperReadOnly, &[]))), Ok(2));
@@ -418,6 +425,7 @@ fn writable_standby_is_reported() {
             &SiteProbes::default(),
             &job(),
             "m",
+            &[],
         );
         warnings.iter().map(|warning| warning.code).collect::<Vec<_>>()
     };
@@ -426,29 +434,27 @@ fn writable_standby_is_reported() {
 }
 
 #[test]
-fn server_that_has_filtered_is_recorded_and_never_takes_over() {
+fn server_that_has_filtered_never_takes_over() {
     let primary = fenced(server(1, Open), 1, 1, false);
     let filtering = with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true);
     let site = list([primary.clone(), filtering, replica(3, ReadOnly, 2), replica(4, ReadOnly, 1)]);
-    assert_eq!(
-        SiteObserver::default().observe(Duration::ZERO, &primary, &site, &job()),
-        ["uuid2", "uuid3"].map(|uuid| SiteRecord::Filtered(uuid.into()))
-    );
+    assert_eq!(site.filtering(&primary), ["uuid2", "uuid3"]);
 
-    let recorded = |server| {
-        let mut server = fenced(server, 1, 1, false);
-        server.fences.values_mut().for_each(|fence| fence.has_filtered = true);
-        server
+    let purpose = Purpose::Write {
+        job: job(),
+        meta_schema: "m".into(),
+        last: Some(LastFence {
+            server_uuid: "uuid1".into(),
+            incarnation: Incarnation(2),
+            epoch: Epoch(1),
+            filtered: vec!["uuid2".into()],
+        }),
     };
-    let site = list([primary.clone(), recorded(replica(2, ReadOnly, 1))]);
-    assert_eq!(write(site.clone()), Ok(1));
-    assert!(
-        target_warnings(&primary, &site, &job(), "m")[0]
-            .found
-            .contains("had replication filters")
-    );
-    assert_eq!(write(recorded(server(2, Open))), Err(NoPrimary));
-    assert_eq!(write(list([recorded(server(2, Open))])), Err(NoPrimary));
+    let site = list([primary.clone(), replica(2, ReadOnly, 1)]);
+    assert_eq!(chosen(&site, &purpose), Ok(1));
+    let warnings = target_warnings(&primary, &site, &job(), "m", purpose.filtered());
+    assert!(warnings[0].found.contains("had replication filters"));
+    assert_eq!(chosen(&list([server(2, Open)]), &purpose), Err(NoPrimary));
 
     let mut unrecorded = fenced(with_channel(server(2, Open), 1, stopped), 1, 1, false);
     unrecorded.channels[0].has_filters = true;
@@ -473,11 +479,11 @@ fn only_filters_that_ignore_system_schemas_are_harmless() {
 #[test]
 fn target_becomes_a_standby_or_ceases_to_be_one_only_while_the_job_watches() {
     let is_standby_after = |mut is_standby, modes: &[WriteMode]| {
-        let mut observer = SiteObserver::default();
+        let mut observer = FlagObserver::default();
         for (second, mode) in (0..).zip(modes) {
             let current = fenced(server(1, *mode), 1, 1, is_standby);
-            for record in observer.observe(Duration::from_secs(second), &current, &SiteProbes::default(), &job()) {
-                assert_eq!(record, SiteRecord::IsStandby(!is_standby));
+            for record in observer.observe(Duration::from_secs(second), &current, &job()) {
+                assert_eq!(record, FenceFlag::IsStandby(!is_standby));
                 is_standby = !is_standby;
             }
         }
@@ -498,10 +504,10 @@ fn channels_are_allowed_as_the_job_first_sees_them() {
     let records = |server| {
         let mut current = fenced(server, 1, 1, false);
         current.fences.values_mut().for_each(|fence| fence.allows_channels = None);
-        SiteObserver::default().observe(Duration::ZERO, &current, &SiteProbes::default(), &job())
+        FlagObserver::default().observe(Duration::ZERO, &current, &job())
     };
-    assert_eq!(records(server(1, Open)), [SiteRecord::AllowsChannels(false)]);
-    assert_eq!(records(replica(1, Open, 9)), [SiteRecord::AllowsChannels(true)]);
+    assert_eq!(records(server(1, Open)), [FenceFlag::AllowsChannels(false)]);
+    assert_eq!(records(replica(1, Open, 9)), [FenceFlag::AllowsChannels(true)]);
     assert_eq!(records(denied(server(1, Open))), []);
 }
 

@@ -5,7 +5,7 @@ use crate::ids::{JobName, Seq};
 use crate::stream::TransactionSet;
 use crate::topology::choice::is_former_primary;
 use crate::topology::probe::{Channel, ServerProbe, ServerRole, SiteProbes};
-use crate::topology::refusal::{amend_fence, forget_filters, of_server};
+use crate::topology::refusal::{amend_fence, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
 
@@ -15,7 +15,13 @@ pub fn is_urgent(code: ErrorCode) -> bool {
 }
 
 /// Returns the warnings about the server that a job writes to, most urgent first. `site` is empty if the job names one server.
-pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, meta_schema: &str) -> Vec<Diagnostic> {
+pub fn target_warnings(
+    current: &ServerProbe,
+    site: &SiteProbes,
+    job: &JobName,
+    meta_schema: &str,
+    filtered: &[String],
+) -> Vec<Diagnostic> {
     let mut warnings = Vec::new();
     if current.accepts_writes() && current.fences.get(job).is_some_and(|fence| fence.is_standby) {
         let sentence = format!(
@@ -42,8 +48,8 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         Diagnostic::stating(ErrorCode::UnfitStandby, format!("database {address}"), sentence, fix).with_server(address)
     };
     warnings.extend(site.answered.iter().filter_map(|standby| {
-        let (finding, fix) = standby_flaw(standby, current, &site.answered, job, meta_schema)?;
-        Some(unfit(&standby.address, finding, fix))
+        let (finding, fix) = standby_flaw(standby, current, &site.answered, filtered)?;
+        Some(unfit(&standby.address, finding, fix.into()))
     }));
     let silent = site.silent.iter().filter(|address| **address != current.address);
     warnings.extend(silent.map(|address| unfit(address, "the job cannot log in to it", Action::job_command("check", &[]))));
@@ -56,24 +62,7 @@ pub fn standby_flaw(
     standby: &ServerProbe,
     primary: &ServerProbe,
     listed: &[ServerProbe],
-    job: &JobName,
-    meta_schema: &str,
-) -> Option<(&'static str, Action)> {
-    match replication_flaw(standby, primary, listed) {
-        Some((finding, fix)) => Some((finding, fix.into())),
-        None if standby.has_filtered(job) => {
-            let forget = forget_filters(standby, job, meta_schema).at(Side::Target, &primary.address);
-            let fix = Action::manual("rebuild it from a backup of the primary").then(forget);
-            Some(("it had replication filters, and so may lack rows", fix))
-        }
-        None => None,
-    }
-}
-
-fn replication_flaw(
-    standby: &ServerProbe,
-    primary: &ServerProbe,
-    listed: &[ServerProbe],
+    filtered: &[String],
 ) -> Option<(&'static str, &'static str)> {
     let is_running = |channel: &Channel| channel.is_connected && channel.is_applying;
     let is_relay = |relay: &ServerProbe| standby.follows(relay) && relay.is_fed_by(primary);
@@ -98,6 +87,10 @@ fn replication_flaw(
         ServerRole::Replica if standby.has_filters() => (
             "it has replication filters, and so may lack rows",
             "rebuild it without filters, or remove it from `hosts`",
+        ),
+        ServerRole::Replica if filtered.contains(&standby.server_uuid) => (
+            "it had replication filters, and so may lack rows",
+            "rebuild it from a backup of the primary, with a new server_uuid, or on MariaDB a new server_id",
         ),
         ServerRole::Replica if !standby.channels.iter().any(is_running) => {
             ("its replication is not running", "repair its replication")

@@ -144,7 +144,7 @@ async fn check_target_basics(
     }
     let grants = Grants::read(session).await?;
     findings.push(target_server::check_writable(session, probe, &grants));
-    findings.extend(target_server::check_timestamp_defaults(session).await?);
+    findings.extend(settings::check_timestamp_defaults(session).await?);
     if sink.reverse_job.is_some() {
         findings.push(access::check_replication(&grants, spec.sink.endpoint(), false));
     }

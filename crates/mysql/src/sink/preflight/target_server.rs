@@ -33,26 +33,6 @@ pub(super) fn check_writable(session: &Session, probe: &ServerProbe, grants: &Gr
     check.fail(found, "a server that this account may write to", fix)
 }
 
-/// Checks that the job's sessions can declare TIMESTAMP columns exactly. MySQL 5.7 reserves that setting for `SUPER`.
-pub(super) async fn check_timestamp_defaults(session: &mut Session) -> Result<Option<Diagnostic>, Error> {
-    const VARIABLE: &str = "explicit_defaults_for_timestamp";
-    if !session.flavor().has_variable(VARIABLE) {
-        return Ok(None);
-    }
-    match session.ensure_settings(&[(VARIABLE, "ON")]).await {
-        Err(error) if error.is_missing_privilege() => {}
-        outcome => return outcome.map(|()| None),
-    }
-    let fix = session.flavor().advice(VARIABLE, "ON").on(Side::Target);
-    Ok(Some(
-        Check::new(ErrorCode::TargetPrivileges, "session settings on the target").fail(
-            format!("{VARIABLE} = OFF, which this account may not change"),
-            "ON: otherwise the target changes the defaults of TIMESTAMP columns",
-            fix.note("Or grant the account SUPER, which lets it write to every schema."),
-        ),
-    ))
-}
-
 /// Checks that commits survive a server crash. Otherwise a job's progress may fall behind what it has confirmed to the source.
 pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Diagnostic>, Error> {
     let mut findings = Vec::new();
