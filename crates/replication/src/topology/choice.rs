@@ -161,8 +161,9 @@ fn choose_target<'a>(
         });
     };
     let is_rival = |other: &&&ServerProbe| {
+        let newest = other.own_fence(job).or(best.fences.get(job));
         // The primary of a standby site is always read-only, so that does not show which server it is.
-        let is_standby = other.mode == WriteMode::ReadOnly && other.fences.get(job).is_some_and(|fence| fence.is_standby);
+        let is_standby = other.mode == WriteMode::ReadOnly && newest.is_some_and(|fence| fence.is_standby);
         // A failback job begins in a read-only site, where a former primary may have been left behind.
         let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
         let is_tied = other.mode == best.mode && !(latest.is_none() && is_behind && !best.accepts_writes());
@@ -176,7 +177,7 @@ fn choose_target<'a>(
         return Err(refusal::unasked(best, reason));
     }
     let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
-    let shows_filters = is_new && best.channels.iter().any(|channel| channel.has_filters && !channel.is_started);
+    let shows_filters = is_new && best.has_filters() && best.has_started_channel() == Some(false);
     if shows_filters || last.is_some_and(|last| last.filtered.contains(&best.server_uuid)) {
         return Err(refusal::filtered(best, job));
     }

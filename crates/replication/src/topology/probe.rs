@@ -307,8 +307,9 @@ impl ServerProbe {
         self.fences.get(job).is_some_and(|fence| fence.allows_channels == Some(false))
     }
 
+    /// Whether it may lack rows of its primary. The members of a group or cluster receive those without a channel.
     pub(super) fn has_filters(&self) -> bool {
-        self.channels.iter().any(|channel| channel.has_filters)
+        self.membership == GroupMembership::None && self.channels.iter().any(|channel| channel.has_filters)
     }
 
     /// Returns the job's row if, as far as this server knows, the job last took its fence here.

@@ -4,7 +4,7 @@ use itertools::Itertools;
 use peer_schema::quote;
 
 use crate::diagnostic::redactable::Redactable;
-use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
+use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::ids::JobName;
 use crate::redactable;
 use crate::topology::probe::{ServerProbe, ServerRole, SiteProbes};
@@ -162,13 +162,14 @@ pub(super) fn filtered(server: &ServerProbe, job: &JobName) -> Diagnostic {
         "{} had replication filters as a replica, and so may lack rows",
         server.address
     );
-    let mut fix = Action::job_command("resync", &[]).for_job(job);
-    // The job continues after this statement, so the request must be stored by then.
-    if server.has_filters() {
-        let reset = Action::sql("STOP REPLICA; RESET REPLICA ALL").on(Side::Target);
-        fix = fix.then(reset.at(Side::Target, &server.address));
-    }
-    let fix = fix.note("Then rebuild the replicas that already have those rows.");
+    // The job continues once the channel is gone, so the request must be stored by then.
+    let reset = if server.has_filters() {
+        "run RESET REPLICA ALL on it, and "
+    } else {
+        ""
+    };
+    let note = format!("Then {reset}rebuild the replicas that already have those rows.");
+    let fix = Action::job_command("resync", &[]).for_job(job).note(note);
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 

@@ -288,6 +288,8 @@ fn two_detached_servers_need_evidence() {
     assert_eq!(write(pair(ReadOnly, ReadOnly, true)), Err(SeveralPrimaries));
     assert_eq!(write(pair(ReadOnly, Open, true)), Err(SeveralPrimaries));
     assert_eq!(write(pair(Open, ReadOnly, true)), Err(SeveralPrimaries));
+    let outdated = fenced(server(2, ReadOnly), 1, 3, true);
+    assert_eq!(write(list([fenced(server(1, Open), 1, 4, false), outdated])), Ok(1));
     assert_eq!(write(list([fenced(server(1, ReadOnly), 1, 4, true), server(2, Open)])), Ok(1));
 }
 
@@ -459,6 +461,9 @@ fn server_that_has_filtered_never_takes_over() {
     let mut unrecorded = fenced(with_channel(server(2, Open), 1, stopped), 1, 1, false);
     unrecorded.channels[0].has_filters = true;
     assert_eq!(write(unrecorded), Err(NoPrimary));
+
+    let fed_from_elsewhere = with_channel(member(2, SuperReadOnly, &ONLINE), 9, |channel| channel.has_filters = true);
+    assert!(list([fed_from_elsewhere]).filtering(&member(1, Open, &ONLINE)).is_empty());
 }
 
 #[test]

@@ -86,11 +86,11 @@ pub fn standby_flaw(
         ServerRole::Unknown => ("the job's account may not ask for its role", "repair its replication"),
         ServerRole::Replica if standby.has_filters() => (
             "it has replication filters, and so may lack rows",
-            "rebuild it without filters, or remove it from `hosts`",
+            "rebuild it without filters and with a new server_uuid (server_id on MariaDB), or remove it from `hosts`",
         ),
         ServerRole::Replica if filtered.contains(&standby.server_uuid) => (
             "it had replication filters, and so may lack rows",
-            "rebuild it from a backup of the primary, with a new server_uuid, or on MariaDB a new server_id",
+            "rebuild it if you have not, and give it a new server_uuid (server_id on MariaDB)",
         ),
         ServerRole::Replica if !standby.channels.iter().any(is_running) => {
             ("its replication is not running", "repair its replication")
