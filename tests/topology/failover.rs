@@ -176,7 +176,11 @@ fn run_seeds(kind: Kind, access: Access, side: Side) {
                 _ => trial.crash(random.below(2) == 0),
             }
         }
+        // Rows also flow through a demoted source, and the job's move from there would interrupt the comparison.
+        let is_read = "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE USER = 'peer_shop_source' AND COMMAND LIKE 'Binlog Dump%'";
+        trial.drill.await_on(&trial.drill.source, is_read, "1");
         application.stop();
+        trial.drill.await_flow();
         trial.drill.await_equal();
         trial.drill.run(NEW, &["verify", "shop"]);
         if !is_asynchronous {
