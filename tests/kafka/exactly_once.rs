@@ -512,8 +512,12 @@ fn deleted_topic_stops_the_job_until_its_table_is_removed() {
     let mut cluster = TestCluster::builder("gone").kafka(Broker::shared()).build();
     cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
     cluster.start_kafka_job("");
+    // A running job could notice the deletion, and fail before it is paused.
+    cluster.job_command("pause");
+    cluster.await_state("paused");
     delete_topic(&cluster, "{}.{}.u");
-    cluster.run_while_paused(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.job_command("resume");
     cluster.await_error("PEER1506");
     cluster.job.table_rule = "table = \"t\"";
     cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
