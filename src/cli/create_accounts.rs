@@ -12,7 +12,8 @@ use peer_mysql::login::issued_certificate;
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
-use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, address};
+use peer_replication::job::database::CommandLineLogin;
+use peer_replication::job::database::{DatabaseSpec, Secret, address};
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::secret::{AccessRequest, SecretPolicy, SecretUse};
 use peer_schema::printable::one_line;
@@ -202,8 +203,12 @@ impl<'a> NewAccount<'a> {
             }
         }
         let mut binding = SecretBinding::new(&servers, &site, secret).await;
-        if database.tls == TlsMode::Disabled || password.is_some() && trust.certificates.is_empty() {
+        if password.is_some() && trust.certificates.is_empty() {
             binding.certificates.clear();
+        }
+        // The password of an existing secret goes to another key only after `peer secret trust`, or with an approved address.
+        if password.is_some() && servers.iter().all(&is_bound) || trust.checks_certificate() {
+            binding.public_keys.clear();
         }
         // The stored password goes only to a server of the job.
         let login = site.servers[site.primary().unwrap_or_default()].database.clone();
@@ -232,9 +237,15 @@ impl<'a> NewAccount<'a> {
         }
         let mut in_use = Vec::new();
         if let Some(password) = password.clone().filter(|_| exists) {
+            let account = CommandLineLogin {
+                password,
+                public_keys: [&trust.public_keys[..], &binding.public_keys].concat(),
+                socket: None,
+                allows_cleartext: false,
+            };
             let own = DatabaseSpec {
                 user: database.user.clone(),
-                password: Secret::Text(password),
+                password: Secret::CommandLine(Box::new(account)),
                 ..login.spec().clone()
             };
             let fix = "name another `user` in the job, or store this user's password with `peer secret set`";
@@ -275,15 +286,20 @@ impl<'a> NewAccount<'a> {
         let refused = |error: SecretError| CommandError::failed(error.fault(format!("secret `{}`", self.secret)));
         let file = store.folder().join(format!("{}.toml", self.secret));
         if self.password.is_none() {
-            let trust = ServerTrust::pinning(self.binding.certificates.clone());
             let password = NewPassword::Text(password.clone());
             store
-                .set(self.secret, &self.binding.endpoints, &trust, &self.policy, password)
+                .set(
+                    self.secret,
+                    &self.binding.endpoints,
+                    &self.binding.pins(),
+                    &self.policy,
+                    password,
+                )
                 .map_err(refused)?;
         }
         if file.exists() {
             store
-                .extend(self.secret, &self.binding.endpoints, &self.binding.certificates)
+                .extend(self.secret, &self.binding.endpoints, &self.binding.pins())
                 .map_err(refused)?;
             store.record(self.secret, &self.policy).map_err(refused)?;
             self.binding.announce();

@@ -4,27 +4,24 @@
 //! identity only after the user has accepted it, and a server in `known_servers` is verified whatever TLS settings the file has.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
-use itertools::Itertools;
 use nix::unistd::{User, geteuid};
 use peer_flow::login::secrets;
-use peer_flow::text_file::TextReader;
 use peer_mysql::authentication::Identity;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
 use peer_mysql::local_server::{listens_at, local_addresses};
 use peer_mysql::login::server_certificate;
+use peer_mysql::public_key::PRINT_KEY_FINGERPRINT;
 use peer_mysql::session::Session;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode, is_loopback};
 
 use crate::cli::database_url::{ChosenBy, DatabaseUrl, UrlKind};
-use crate::cli::input::unreadable;
-use crate::cli::option_files::{self, home};
+use crate::cli::known_servers::{KnownServers, pin};
+use crate::cli::option_files;
 use crate::cli::output;
 use crate::commands::error::CommandError;
 use crate::telemetry::terminal;
@@ -47,7 +44,7 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
         None if url.chosen_by != ChosenBy::User => passwordless_socket(connector, url, &user).await,
         _ => None,
     };
-    let known = KnownServers::for_user("known_servers");
+    let known = KnownServers::certificates();
     let has_own_settings = url.chosen_by == ChosenBy::User || url.password.is_some();
     let (certificate, is_new) = match (&url.certificate, url.tls) {
         (Some(given), _) if has_own_settings => (Some(given.clone()), false),
@@ -64,12 +61,7 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
             let is_new = known.check(&url.address(), shown.as_deref())?;
             if let Some(given) = url.certificate.as_ref().filter(|given| Some(*given) != shown.as_ref()) {
                 let repair = "correct `certificate` in the job file";
-                return Err(impersonation(
-                    &url.address(),
-                    shown.as_deref(),
-                    &format!("sha256:{given}"),
-                    repair,
-                ));
+                return Err(known.impersonation(&url.address(), shown.as_deref(), &format!("sha256:{given}"), repair));
             }
             (shown, is_new)
         }
@@ -81,7 +73,7 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
         ));
     }
     // Knowing a server's certificate is not consent, because the user may have logged in there with another password.
-    let accepted = KnownServers::for_user("accepted_servers");
+    let accepted = KnownServers::accepted();
     if certificate.is_none() {
         confirm_plain_text(url)?;
     } else if is_new && url.chosen_by == ChosenBy::User {
@@ -113,10 +105,19 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
         socket,
         ..url.clone()
     };
-    let database = connector.database(&database_at(&verified, &user, password));
-    let session = Session::connect(&database)
-        .await
-        .map_err(|error| login_failure(&error, url, side))?;
+    let account = || connector.database(&database_at(&verified, &user, password.clone()));
+    let mut database = account();
+    let mut session = Session::connect(&database).await;
+    if let Err(Error::UnprovenServer {
+        public_key: Some(digits),
+        ..
+    }) = &session
+    {
+        accept_key(url, digits, is_accepted)?;
+        database = account();
+        session = Session::connect(&database).await;
+    }
+    let session = session.map_err(|error| login_failure(&error, url, side))?;
     if let Some(digits) = database.tls_certificate.as_ref().filter(|_| is_new && is_accepted) {
         terminal::eprint_line(&match known.add(&url.address(), &pin(digits)) {
             Ok(()) => format!("  It is now remembered in {}.", known.file.display()),
@@ -135,23 +136,32 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
     Ok((database, session))
 }
 
-/// Adds the certificates of the other servers behind a proxy, if the user already knows one of them. That is not consent to log in.
-pub(super) fn remember_alternatives(address: &str, certificates: &[String]) {
-    let known = KnownServers::for_user("known_servers");
-    let pins = certificates.iter().map(|digits| pin(digits));
-    let (old, new): (Vec<String>, Vec<String>) = pins.partition(|pin| known.contains(address, pin));
-    if old.is_empty() || new.is_empty() {
-        return;
+/// Remembers the RSA key of a server without TLS, unless the user knows another key or a certificate at its address.
+fn accept_key(url: &DatabaseUrl, digits: &str, is_accepted: bool) -> Result<(), CommandError> {
+    let address = url.address();
+    let known = KnownServers::keys();
+    if !is_accepted {
+        return Err(not_accepted(url));
     }
-    let file = known.file.display();
-    terminal::eprint_line(&match new.iter().try_for_each(|pin| known.add(address, pin)) {
-        Ok(()) => format!("These certificates are now remembered for {address} in {file}."),
-        Err(error) => format!("These certificates cannot be remembered in {file}: {error}"),
-    });
-}
-
-fn pin(digits: &str) -> String {
-    format!("sha256:{digits}")
+    KnownServers::certificates().check(&address, None)?;
+    known.check(&address, Some(digits))?;
+    terminal::eprint_line(&format!(
+        "{address} has no TLS, and asks for the password. Its RSA key is\n  sha256:{digits}"
+    ));
+    if io::stdin().is_terminal() && !output::is_confirmed("Trust this key?") {
+        return Err(CommandError::failed(Diagnostic::new(
+            ErrorCode::ServerNotAccepted,
+            format!("server {address}"),
+            "you have not trusted its key, so no password was sent",
+            "",
+            format!("compare it with what {PRINT_KEY_FINGERPRINT}, and run the command again"),
+        )));
+    }
+    let file = known.file.display().to_string();
+    let added = known.add(&address, &pin(digits));
+    added.map_err(|error| CommandError::local(&file, &error.to_string(), "", "make the file writable"))?;
+    terminal::eprint_line(&format!("  It is now remembered in {file}."));
+    Ok(())
 }
 
 /// Asks on a terminal whether the certificate that was just printed is the server's.
@@ -171,7 +181,7 @@ fn confirm_certificate(url: &DatabaseUrl) -> Result<(), CommandError> {
 /// Requires consent before a command reaches another machine without TLS. Consent on a terminal is remembered.
 pub(super) fn confirm_plain_text(url: &DatabaseUrl) -> Result<(), CommandError> {
     let address = url.address();
-    let accepted = KnownServers::for_user("accepted_servers");
+    let accepted = KnownServers::accepted();
     let (is_decided, option) = match url.chosen_by {
         ChosenBy::User => (url.tls.is_some(), "?tls=disabled to the URL".to_owned()),
         // The other modes fail without TLS.
@@ -262,6 +272,7 @@ fn database_at(url: &DatabaseUrl, user: &str, password: String) -> DatabaseSpec 
         user: user.to_owned(),
         password: Secret::CommandLine(Box::new(CommandLineLogin {
             password,
+            public_keys: KnownServers::keys().fingerprints(&url.address()),
             socket: url.socket.clone(),
             allows_cleartext: url.allows_cleartext,
         })),
@@ -312,21 +323,6 @@ fn not_accepted(url: &DatabaseUrl) -> CommandError {
         format!(
             "if you want to log in to this server, add --trust-server {}",
             secrets::shell_word(&address)
-        ),
-    ))
-}
-
-/// `repair` says what to do if the certificate has changed for a good reason.
-fn impersonation(address: &str, shown: Option<&str>, expected: &str, repair: &str) -> CommandError {
-    CommandError::failed(Diagnostic::new(
-        ErrorCode::ServerIdentity,
-        format!("certificate of {address}"),
-        shown.map_or("none: the server offers no TLS".to_owned(), |digits| {
-            format!("sha256:{digits}")
-        }),
-        expected,
-        format!(
-            "someone may be impersonating the server, so no password was sent. If the server's certificate was replaced, {repair}"
         ),
     ))
 }
@@ -391,64 +387,4 @@ fn options_for(url: &DatabaseUrl) -> Result<BTreeMap<String, String>, CommandErr
 
 fn variable(side: &str) -> String {
     format!("PEER_{}_PASSWORD", side.to_uppercase())
-}
-
-/// A file with a line `HOST:PORT sha256:…` for each server that the user has logged in to. A proxy has one for each server behind it.
-struct KnownServers {
-    file: PathBuf,
-}
-
-impl KnownServers {
-    fn for_user(file: &str) -> Self {
-        let folder = std::env::var_os("XDG_CONFIG_HOME")
-            .filter(|path| !path.is_empty())
-            .map_or_else(|| home().join(".config"), PathBuf::from);
-        Self {
-            file: folder.join("peer").join(file),
-        }
-    }
-
-    /// Returns whether the server is new. `shown` is `None` if it offers no TLS.
-    fn check(&self, address: &str, shown: Option<&str>) -> Result<bool, CommandError> {
-        let text = match TextReader::SETTINGS.read(&self.file) {
-            Err(error) if !error.is_missing() => return Err(unreadable("file", &self.file, &error)),
-            text => text.unwrap_or_default(),
-        };
-        let lines = (1..)
-            .zip(text.lines())
-            .filter_map(|(number, line)| Some((number, line.split_once(' ')?)));
-        let own: Vec<_> = lines
-            .filter(|(_, (server, _))| server.eq_ignore_ascii_case(address))
-            .collect();
-        let Some((_, (_, remembered))) = own.first() else {
-            return Ok(true);
-        };
-        if shown.is_some()
-            && own
-                .iter()
-                .any(|(_, (_, pin))| secrets::fingerprint(pin.trim()).as_deref() == shown)
-        {
-            return Ok(false);
-        }
-        let numbers = own.iter().map(|(number, _)| number).join(" and line ");
-        let repair = format!("delete line {numbers} of {}", self.file.display());
-        Err(impersonation(address, shown, remembered, &repair))
-    }
-
-    fn contains(&self, address: &str, identity: &str) -> bool {
-        let wanted = format!("{address} {identity}");
-        let text = TextReader::SETTINGS.read(&self.file);
-        text.is_ok_and(|text| text.lines().any(|line| line.eq_ignore_ascii_case(&wanted)))
-    }
-
-    fn add(&self, address: &str, identity: &str) -> io::Result<()> {
-        self.file.parent().map_or(Ok(()), |folder| {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
-        })?;
-        fs::OpenOptions::new()
-            .append(true)
-            .create(true)
-            .open(&self.file)?
-            .write_all(format!("{address} {identity}\n").as_bytes())
-    }
 }

@@ -16,6 +16,7 @@ mod election_table;
 mod init;
 mod input;
 mod keygen;
+mod known_servers;
 mod login;
 mod logs;
 mod man_pages;

@@ -19,7 +19,7 @@ use peer_replication::secret::{AccessRequest, SecretPolicy, SecretUse};
 use crate::cli::address::is_peer_configured;
 use crate::cli::client::{Client, PeerFlags};
 use crate::cli::input::read_job_file;
-use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, fetch_certificates, more_pins};
+use crate::cli::secret_trust::{CaFlags, TrustFlags, absolute, current_pins, more_pins};
 use crate::commands::error::CommandError;
 use crate::config::job::parse_job;
 use crate::node;
@@ -264,8 +264,8 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
             let store = store(place)?;
             let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
             let servers = servers.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
-            let certificates = more_pins(&listed(&store, name)?, if servers.is_empty() { &endpoints } else { &servers })?;
-            let file = store.extend(name, &[], &certificates).map_err(|error| refuse(name, &error))?;
+            let pins = more_pins(&listed(&store, name)?, if servers.is_empty() { &endpoints } else { &servers })?;
+            let file = store.extend(name, &[], &pins).map_err(|error| refuse(name, &error))?;
             print_result(
                 name,
                 "password",
@@ -279,21 +279,15 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
         SecretCommand::Trust { name, ca, place, .. } => {
             let store = store(place)?;
             let endpoints = store.endpoints(name).map_err(|error| refuse(name, &error))?;
-            let ca = ca.resolve(&endpoints)?;
-            let certificates = match ca {
-                Some(_) => Vec::new(),
-                None => fetch_certificates(&endpoints, name)?,
+            let pins = match ca.resolve(&endpoints)? {
+                None => current_pins(&listed(&store, name)?, &endpoints)?,
+                ca => ServerTrust {
+                    ca,
+                    ..ServerTrust::default()
+                },
             };
-            if ca.is_none() && certificates.is_empty() {
-                return Err(CommandError::local(
-                    &format!("secret `{name}`"),
-                    "none of the secret's databases presented a certificate",
-                    "a database that is reachable from this machine and has TLS",
-                    "run the command on a machine that can reach the database; nothing was changed",
-                ));
-            }
-            let file = store.trust(name, &certificates, ca).map_err(|error| refuse(name, &error))?;
-            print_result(name, "password", &endpoints, &certificates, &file, is_json);
+            let file = store.trust(name, &pins).map_err(|error| refuse(name, &error))?;
+            print_result(name, "password", &endpoints, &pins.certificates, &file, is_json);
             Ok(())
         }
         SecretCommand::List { place } => {
@@ -320,15 +314,20 @@ fn listed(store: &SecretStore, name: &str) -> Result<ListedSecret, CommandError>
 /// Binds a secret to more databases. Their certificates are pinned only if the secret recognizes its servers that way.
 fn add_endpoints(store: &SecretStore, name: &str, endpoints: &[String]) -> Result<(), CommandError> {
     let secret = listed(store, name)?;
-    let mut certificates = Vec::new();
-    if secret.trust.socket.is_some() || !secret.trust.certificates.is_empty() {
+    let trust = &secret.trust;
+    let mut pins = ServerTrust::default();
+    if trust.socket.is_some() || !trust.certificates.is_empty() || !trust.public_keys.is_empty() {
         for endpoint in endpoints.iter().filter(|endpoint| !secret.endpoints.contains(endpoint)) {
-            certificates.extend(more_pins(&secret, std::slice::from_ref(endpoint))?);
+            let endpoint = std::slice::from_ref(endpoint);
+            if trust.public_keys.is_empty() || trust.checks_certificate() {
+                pins.certificates.extend(more_pins(&secret, endpoint)?.certificates);
+            } else {
+                // A certificate would lock out the servers without TLS.
+                pins.public_keys.extend(more_pins(&secret, endpoint)?.public_keys);
+            }
         }
     }
-    store
-        .extend(name, endpoints, &certificates)
-        .map_err(|error| refuse(name, &error))?;
+    store.extend(name, endpoints, &pins).map_err(|error| refuse(name, &error))?;
     terminal::eprint_line(&format!("The secret is for {}.", listed(store, name)?.endpoints.join(", ")));
     Ok(())
 }
@@ -416,8 +415,9 @@ fn line(secret: &ListedSecret) -> String {
     let proof = match (&secret.trust.socket, &secret.trust.ca) {
         (Some(socket), _) => format!(" (as {} through {})", socket.user, socket.path.display()),
         (None, Some(ca)) => format!(" (CA {})", ca.file.display()),
-        (None, None) if secret.trust.certificates.is_empty() => " (no certificate known)".to_owned(),
-        (None, None) => String::new(),
+        (None, None) if !secret.trust.certificates.is_empty() => String::new(),
+        (None, None) if !secret.trust.public_keys.is_empty() => " (RSA key, no certificate known)".to_owned(),
+        (None, None) => " (no certificate known)".to_owned(),
     };
     let jobs: String = secret
         .policy

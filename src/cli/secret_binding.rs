@@ -3,13 +3,14 @@
 use std::io::{IsTerminal, stdin};
 
 use itertools::Itertools;
-use peer_mysql::login::server_certificate;
+use peer_flow::login::ServerTrust;
+use peer_mysql::login::{server_certificate, server_public_key};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
-use peer_replication::job::database::{DatabaseSpec, address, split_address};
+use peer_replication::job::database::{DatabaseSpec, TlsMode, address, split_address};
 use peer_schema::printable::one_line;
 
 use crate::cli::database_url::{ChosenBy, DatabaseUrl};
-use crate::cli::login;
+use crate::cli::known_servers::remember_alternatives;
 use crate::cli::output::is_confirmed;
 use crate::cli::site_login::{AdminSession, SiteLogin};
 use crate::commands::arguments::AdminLogin;
@@ -20,9 +21,11 @@ pub(super) struct SecretBinding {
     pub endpoints: Vec<String>,
     /// SHA-256 fingerprints in hex.
     pub certificates: Vec<String>,
+    /// The same for the RSA keys of a job that connects without TLS.
+    pub public_keys: Vec<String>,
     /// What the administrator must know about the certificates.
     notes: Vec<String>,
-    /// The address of a proxy that presents any of `certificates`.
+    /// The address of a proxy that presents any of these.
     proxy: Option<String>,
 }
 
@@ -51,13 +54,60 @@ impl SecretBinding {
         let mut binding = Self {
             endpoints: servers.iter().map(address).collect(),
             certificates: shown.unique().collect(),
+            public_keys: Vec::new(),
             notes: site.unreachable.iter().map(later).collect(),
             proxy: None,
         };
-        if let ([_], [only]) = (servers, &site.servers[..]) {
+        let only = site.servers.first().filter(|_| servers.len() == 1);
+        if binding.certificates.is_empty() || servers[0].tls == TlsMode::Disabled {
+            binding.certificates.clear();
+            let listed = site.servers.iter().map(|server| server.probe.address.as_str());
+            binding.add_keys(listed).await;
+            if let Some(only) = only.filter(|_| !binding.public_keys.is_empty()) {
+                binding.add_member_keys(only, secret).await;
+            }
+        } else if let Some(only) = only {
             binding.add_members(only, secret).await;
         }
         binding
+    }
+
+    /// Returns how many of the servers have presented a key.
+    async fn add_keys(&mut self, addresses: impl Iterator<Item = &str>) -> usize {
+        let mut count = 0;
+        for (host, port) in addresses.filter_map(split_address) {
+            let Some(key) = server_public_key(&host, port).await else {
+                continue;
+            };
+            count += 1;
+            if !self.public_keys.contains(&key) {
+                let note = format!("The secret trusts the RSA key sha256:{key} of {}:{port}", one_line(&host));
+                self.notes.push(note);
+                self.public_keys.push(key);
+            }
+        }
+        count
+    }
+
+    /// Adds the keys of a group's members, if `server` is a proxy in front of them.
+    async fn add_member_keys(&mut self, server: &AdminSession, secret: &str) {
+        let members = server.probe.member_addresses();
+        if members.contains(&server.probe.address.as_str()) {
+            return;
+        }
+        if self.add_keys(members.iter().copied()).await < members.len() {
+            self.notes.push(format!(
+                "Not every member's RSA key could be read. After a failover, run `peer secret trust {secret} --add`."
+            ));
+        }
+        self.proxy = Some(server.probe.address.clone());
+    }
+
+    pub(super) fn pins(&self) -> ServerTrust {
+        ServerTrust {
+            public_keys: self.public_keys.clone(),
+            ..ServerTrust::pinning(self.certificates.clone())
+        }
     }
 
     /// Adds the certificates of a group's or cluster's other members, if `server` is a proxy that passes TLS through to them.
@@ -98,14 +148,14 @@ impl SecretBinding {
 
     /// Call this once the secret is stored.
     pub(super) fn announce(&self) {
-        if self.certificates.is_empty() {
+        if self.certificates.is_empty() && self.public_keys.is_empty() {
             return;
         }
         for note in &self.notes {
             terminal::eprint_line(note);
         }
         if let Some(proxy) = &self.proxy {
-            login::remember_alternatives(proxy, &self.certificates);
+            remember_alternatives(proxy, &self.pins());
         }
     }
 }

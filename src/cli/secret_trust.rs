@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peer_flow::login::secrets::{ListedSecret, fingerprint, read_ca};
 use peer_flow::login::{ServerTrust, SocketLogin, TrustedCa};
-use peer_mysql::login::{issued_certificate, server_certificate};
+use peer_mysql::login::{issued_certificate, server_certificate, server_public_key};
+use peer_mysql::public_key::PRINT_KEY_FINGERPRINT;
 
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
@@ -36,6 +37,7 @@ impl TrustFlags {
     /// changing a password does not change who may receive it.
     pub(super) fn resolve(&self, name: &str, endpoints: &[String], before: &ListedSecret) -> Result<ServerTrust, CommandError> {
         let has_same_endpoints = before.endpoints == endpoints;
+        let has_known_endpoint = endpoints.iter().any(|endpoint| before.endpoints.contains(endpoint));
         let mut trust = ServerTrust::default();
         if let (Some(path), Some(user)) = (&self.socket, &self.socket_user) {
             if endpoints.len() > 1 {
@@ -63,7 +65,13 @@ impl TrustFlags {
         } else if before.trust.ca.is_some() {
             trust.ca.clone_from(&before.trust.ca);
         } else if before.trust.certificates.is_empty() {
-            trust.certificates = fetch_certificates(endpoints, name)?;
+            trust = fetch_pins(endpoints, name)?;
+            if trust.certificates.is_empty() && !before.trust.public_keys.is_empty() && has_known_endpoint {
+                trust.public_keys.clone_from(&before.trust.public_keys);
+                terminal::eprint_line(&format!(
+                    "The pinned RSA keys are kept. To change them, run `peer secret trust {name}`."
+                ));
+            }
         } else if has_same_endpoints {
             trust.certificates.clone_from(&before.trust.certificates);
             terminal::eprint_line("The pinned certificates are kept. To replace them, pass --certificate.");
@@ -136,15 +144,15 @@ fn rebind_pins(name: &str, endpoints: &[String], before: &ListedSecret) -> Resul
         };
         pins.insert(pin);
     }
-    pins.extend(fetch_certificates(&new, name)?);
+    pins.extend(fetch_pins(&new, name)?.certificates);
     Ok(pins.into_iter().collect())
 }
 
-/// Returns the certificates of `servers`, which an existing secret is to trust too.
+/// Returns the certificates or keys of `servers`, which an existing secret is to trust too.
 ///
 /// # Errors
-/// The secret recognizes its servers in another way, or none of the servers presents a certificate.
-pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<Vec<String>, CommandError> {
+/// The secret recognizes its servers in another way, or none of the servers presents either.
+pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<ServerTrust, CommandError> {
     let refuse = |found: &str, fix: &str| CommandError::local(&format!("secret `{}`", secret.name), found, "", fix);
     if secret.trust.socket.is_some() {
         return Err(refuse("it logs in through a socket", "store one secret for each server"));
@@ -155,33 +163,52 @@ pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<Vec
             "give the server a certificate from that CA",
         ));
     }
-    let certificates = fetch_certificates(servers, &secret.name)?;
-    if certificates.is_empty() {
-        let found = format!("no certificate from {}, so nothing was changed", servers.join(", "));
-        return Err(refuse(&found, "run the command when the server is reachable and has TLS"));
-    }
-    Ok(certificates)
+    current_pins(secret, servers)
 }
 
-/// Returns the certificates that these databases currently present. The user should verify them, as on a first `ssh` login.
-pub(super) fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
+/// Like `fetch_pins`, but fails if there is nothing to pin. A secret that needs TLS does not come to accept a server without it.
+pub(super) fn current_pins(secret: &ListedSecret, servers: &[String]) -> Result<ServerTrust, CommandError> {
+    let pins = fetch_pins(servers, &secret.name)?;
+    if pins.certificates.is_empty() && (pins.public_keys.is_empty() || secret.trust.checks_certificate()) {
+        return Err(CommandError::local(
+            &format!("secret `{}`", secret.name),
+            &format!("no certificate from {}, so nothing was changed", servers.join(", ")),
+            "",
+            "run the command when the server is reachable and has TLS",
+        ));
+    }
+    Ok(pins)
+}
+
+/// Returns the certificates that these databases present now, and the RSA keys of those without TLS. The user should verify them, as on
+/// a first `ssh` login.
+fn fetch_pins(endpoints: &[String], name: &str) -> Result<ServerTrust, CommandError> {
     let runtime = command_runtime()?;
-    let mut certificates = Vec::new();
+    let (mut certificates, mut public_keys) = (BTreeSet::new(), BTreeSet::new());
     for endpoint in endpoints {
         let (host, port) = endpoint.rsplit_once(':').unwrap_or((endpoint, ""));
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let shown = runtime.block_on(server_certificate(host, port.parse().unwrap_or_default()));
+        let (host, port) = (
+            host.trim_start_matches('[').trim_end_matches(']'),
+            port.parse().unwrap_or_default(),
+        );
+        let shown = runtime.block_on(server_certificate(host, port));
         terminal::eprint_line(&match &shown {
             Ok(Some(digits)) => format!(
                 "{endpoint} presents the certificate sha256:{digits}; the secret is used with no other server\n  to verify \
                  it, run `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` on the database's machine"
             ),
-            Ok(None) => {
-                format!(
+            Ok(None) => match runtime.block_on(server_public_key(host, port)) {
+                Some(digits) => {
+                    public_keys.insert(digits.clone());
+                    format!(
+                        "{endpoint} has no TLS, and presents the RSA key sha256:{digits}\n  compare it with what {PRINT_KEY_FINGERPRINT}"
+                    )
+                }
+                None => format!(
                     "{endpoint} has no TLS: an account can log in only while the server has its password cached \
                     (docs/operations/secrets.md)"
-                )
-            }
+                ),
+            },
             Err(error) => {
                 let error = error.message().reveal().to_owned();
                 format!(
@@ -192,9 +219,10 @@ pub(super) fn fetch_certificates(endpoints: &[String], name: &str) -> Result<Vec
         });
         certificates.extend(shown.ok().flatten());
     }
-    certificates.sort();
-    certificates.dedup();
-    Ok(certificates)
+    Ok(ServerTrust {
+        public_keys: public_keys.into_iter().collect(),
+        ..ServerTrust::pinning(certificates)
+    })
 }
 
 fn certificate(text: &str) -> Result<String, CommandError> {

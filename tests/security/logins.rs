@@ -288,6 +288,7 @@ fn p13_job_uses_a_socket_only_as_the_account_that_its_secret_names() {
 fn p13_command_line_login_cannot_travel_between_peers() {
     let login = CommandLineLogin {
         password: String::new(),
+        public_keys: Vec::new(),
         socket: Some("/run/a".into()),
         allows_cleartext: true,
     };

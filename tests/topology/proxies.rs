@@ -51,6 +51,7 @@ fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
         ["PREFERRED", "AS_CLIENT"],
         ["REQUIRED", "REQUIRED"],
         ["REQUIRED", "PREFERRED"],
+        ["DISABLED", "DISABLED"],
     ] {
         replicate_copy_and_switch(&behind_routers(mode));
     }
@@ -58,11 +59,75 @@ fn p21_jobs_and_copies_work_through_router_in_each_tls_mode() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p14_router_without_tls_works_only_while_the_server_has_cached_the_password() {
+fn p21_router_without_tls_survives_a_failover_to_a_member_with_another_key() {
+    let replace_key = |data: &std::path::Path| {
+        for file in ["private_key.pem", "public_key.pem"] {
+            std::fs::remove_file(data.join(file)).unwrap();
+        }
+    };
+    let mut target = Site::start("new", Kind::Group, 2);
+    let (first, second) = (target.members[0], target.members[1]);
+    servers::while_stopped("new1", replace_key);
+    target.join(second);
+    sql(
+        first,
+        "CREATE USER dba IDENTIFIED BY 'word'; GRANT ALL ON *.* TO dba WITH GRANT OPTION",
+    );
+    target.start_router(["DISABLED", "AS_CLIENT"], &[]);
+    let drill = Drill::new("keys", Site::single("old", MYSQL), target);
+    std::fs::write(drill.home.path().join(".my.cnf"), "[client]\nuser = dba\npassword = word\n").unwrap();
+    let proxy = drill.target.hosts();
+    let granted = drill.run(
+        NEW,
+        &[
+            "grants",
+            "shop.toml",
+            "--apply=target",
+            "--admin-user",
+            "dba",
+            "--trust-server",
+            &proxy,
+        ],
+    );
+    for member in [first, second] {
+        let command = format!(
+            "openssl pkey -pubin -in {}/public_key.pem -outform der | sha256sum",
+            member.data_folder()
+        );
+        let digest = Command::new("sh").args(["-c", &command]).output().unwrap().stdout;
+        assert!(granted.contains(str::from_utf8(&digest[..64]).unwrap()), "{granted}");
+    }
+    drill.run(OLD, &["grants", "shop.toml", "--apply=source", "--admin-user", "root"]);
+    drill.submit();
+
+    drill.target.switch_to(second);
+    drill.await_flow();
+    let from = format!("mysql://root@{}/shop", drill.source.hosts());
+    drill.run(OLD, &["copy", &from, &format!("mysql://dba@{proxy}/copied")]);
+
+    // A key that nobody has pinned gets no password.
+    servers::while_stopped("new0", replace_key);
+    drill.target.join(first);
+    drill.target.switch_to(first);
+    let problem = drill.await_problem("PEER2085").to_string();
+    assert!(problem.contains("peer secret trust shop-target --add"), "{problem}");
+    drill.assert_refused(
+        OLD,
+        &["copy", &from, &format!("mysql://dba@{proxy}/again")],
+        "RSA key was replaced",
+    );
+    let data = drill.peers.members[NEW].data_dir().display().to_string();
+    drill.run(NEW, &["secret", "trust", "shop-target", "--add", "--data-dir", &data]);
+    drill.await_flow();
+}
+
+/// MySQL's own client has the same limit.
+#[test]
+#[ignore = "needs MySQL"]
+fn p14_router_with_tls_on_one_side_works_only_while_the_server_has_cached_the_password() {
     for (mode, refusal) in [
-        (["DISABLED", "DISABLED"], "set its client_ssl_mode to PREFERRED"),
         (["DISABLED", "REQUIRED"], "set its client_ssl_mode to PREFERRED"),
-        (["REQUIRED", "DISABLED"], "Access denied"),
+        (["REQUIRED", "DISABLED"], "server_ssl_mode = DISABLED"),
     ] {
         let drill = behind_routers(mode);
         drill.assert_refused(OLD, &["check", "shop.toml"], refusal);

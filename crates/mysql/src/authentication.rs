@@ -2,10 +2,11 @@
 //!
 //! Most plugins prove knowledge of the password without revealing it. `sha256_password` and `mysql_clear_password` always ask for
 //! the actual password, and `caching_sha2_password` does so when the account is not in the server's cache. The password is sent only
-//! to a server whose identity is verified, so an impostor cannot learn it.
+//! to a server whose identity is verified, or encrypted with a pinned key, so an impostor cannot learn it.
 
 use std::time::Duration;
 
+use crate::public_key::ServerKey;
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -21,6 +22,9 @@ const SWITCH_PLUGIN: u8 = 0xfe;
 /// The two results of `caching_sha2_password`'s cache lookup.
 const FAST_AUTHENTICATION: u8 = 3;
 const FULL_AUTHENTICATION: u8 = 4;
+/// What each of the two plugins takes as a request for the server's RSA key.
+const CACHING_SHA2_KEY_REQUEST: u8 = 2;
+const SHA256_KEY_REQUEST: u8 = 1;
 /// A MariaDB account may list several plugins, which the server tries in turn.
 const PACKETS_MAX: usize = 16;
 /// The server chooses the number of PBKDF2 iterations, by default 1,024. This many take about a second of processor time.
@@ -53,18 +57,22 @@ pub(crate) struct Authentication<'a> {
     pub(crate) password: &'a str,
     pub(crate) identity: &'a Identity,
     pub(crate) allows_cleartext: bool,
+    /// See `ServerTrust::public_keys`.
+    pub(crate) public_keys: &'a [String],
 }
 
 enum Reply {
     Send(Vec<u8>),
     /// Request the account's salt, and then sign this nonce.
     Parsec([u8; 32]),
+    /// Request the server's RSA key with this byte, and then send the password encrypted.
+    Encrypt(u8),
     Decline(Error),
 }
 
 impl Authentication<'_> {
-    /// Runs the exchange that follows the handshake response, and returns the server's OK packet.
-    pub(crate) async fn run(&self, packets: &mut PacketSocket) -> Result<Vec<u8>, Error> {
+    /// Runs the exchange that follows the handshake response, and returns the server's OK packet. `nonce` is that of the greeting.
+    pub(crate) async fn run(&self, packets: &mut PacketSocket, mut nonce: Vec<u8>) -> Result<Vec<u8>, Error> {
         let mut packet = packets.read_response("connect").await?;
         for _ in 0..PACKETS_MAX {
             let reply = match packet.as_slice() {
@@ -73,22 +81,37 @@ impl Authentication<'_> {
                     packet = packets.read_response("connect").await?;
                     continue;
                 }
-                [MORE_DATA, FULL_AUTHENTICATION] => self.actual_password(),
+                [MORE_DATA, FULL_AUTHENTICATION] => self.actual_password(CACHING_SHA2_KEY_REQUEST),
                 [SWITCH_PLUGIN] => self.unsupported("mysql_old_password"),
-                [SWITCH_PLUGIN, request @ ..] => self.switch_plugin(request),
+                [SWITCH_PLUGIN, request @ ..] => {
+                    nonce = request.split(|byte| *byte == 0).nth(1).unwrap_or_default().to_vec();
+                    self.switch_plugin(request)
+                }
                 _ => return Err(packets.lost("the server sent an unexpected response during authentication")),
             };
             let response = match reply {
-                Reply::Send(response) => response,
-                Reply::Parsec(nonce) => self.parsec_signature(packets, nonce).await?,
-                Reply::Decline(reason) => {
-                    let next_plugin = timeout(REFUSAL_TIMEOUT, decline(packets)).await;
-                    packet = next_plugin.ok().flatten().ok_or(reason)?;
-                    continue;
+                Reply::Send(response) => Ok(response),
+                Reply::Parsec(nonce) => Ok(self.parsec_signature(packets, nonce).await?),
+                Reply::Encrypt(request) => {
+                    packets.write(&[request]).await?;
+                    // A server without a key takes the request for a wrong password, as does one that a proxy reaches over TLS.
+                    let answer = packets.read().await?;
+                    let key = answer.strip_prefix(&[MORE_DATA]).and_then(ServerKey::from_pem);
+                    self.encrypted_password(key.ok_or_else(|| self.unproven(None))?, &nonce).await
                 }
+                Reply::Decline(reason) => Err(reason),
             };
-            packets.write(&response).await?;
-            packet = packets.read_response("connect").await?;
+            packet = match response {
+                Ok(response) => {
+                    packets.write(&response).await?;
+                    packets.read_response("connect").await?
+                }
+                Err(reason) => timeout(REFUSAL_TIMEOUT, decline(packets))
+                    .await
+                    .ok()
+                    .flatten()
+                    .ok_or(reason)?,
+            };
         }
         Err(packets.lost("the server did not finish the authentication"))
     }
@@ -111,8 +134,8 @@ impl Authentication<'_> {
             "sha256_password" if matches!(self.identity, Identity::Socket { certificate: None }) => {
                 self.refusal(&plugin, "needs TLS even on a Unix socket", "enable TLS on the server")
             }
-            "sha256_password" => self.actual_password(),
-            "mysql_clear_password" if self.allows_cleartext && *self.identity == Identity::Proven => self.actual_password(),
+            "sha256_password" => self.actual_password(SHA256_KEY_REQUEST),
+            "mysql_clear_password" if self.allows_cleartext && *self.identity == Identity::Proven => self.plain_password(),
             "mysql_clear_password" => self.refusal(
                 &plugin,
                 "is used only on request, and only over verified TLS",
@@ -128,17 +151,46 @@ impl Authentication<'_> {
         }
     }
 
-    fn actual_password(&self) -> Reply {
+    fn actual_password(&self, key_request: u8) -> Reply {
         match self.identity {
-            Identity::Unproven { certificate, secret } if !self.password.is_empty() => Reply::Decline(Error::UnprovenServer {
-                address: self.address.to_owned(),
-                user: self.user.to_owned(),
-                certificate: certificate.clone(),
-                secret: secret.clone(),
-            }),
-            Identity::Proven | Identity::Socket { .. } | Identity::Unproven { .. } => {
-                Reply::Send([self.password.as_bytes(), &[0]].concat())
-            }
+            Identity::Proven | Identity::Socket { .. } => self.plain_password(),
+            Identity::Unproven { .. } if self.password.is_empty() => self.plain_password(),
+            Identity::Unproven { certificate: None, .. } => Reply::Encrypt(key_request),
+            Identity::Unproven { .. } => Reply::Decline(self.unproven(None)),
+        }
+    }
+
+    fn plain_password(&self) -> Reply {
+        Reply::Send([self.password.as_bytes(), &[0]].concat())
+    }
+
+    async fn encrypted_password(&self, key: ServerKey, nonce: &[u8]) -> Result<Vec<u8>, Error> {
+        let fingerprint = key.fingerprint();
+        if !self.public_keys.contains(&fingerprint) {
+            return Err(self.unproven(Some(fingerprint)));
+        }
+        key.encrypt(self.password, nonce).await.ok_or_else(|| {
+            let found = format!(
+                "the password of `{}` does not fit the RSA key of `{}`",
+                self.user, self.address
+            );
+            let object = format!("database {}", self.address);
+            let fix = "enable TLS on the server, or use a password of at most 213 bytes";
+            Error::refused(Diagnostic::new(ErrorCode::LoginRefused, object, found, "", fix))
+        })
+    }
+
+    fn unproven(&self, public_key: Option<String>) -> Error {
+        let (certificate, secret) = match self.identity {
+            Identity::Unproven { certificate, secret } => (certificate.clone(), secret.clone()),
+            Identity::Proven | Identity::Socket { .. } => (None, None),
+        };
+        Error::UnprovenServer {
+            address: self.address.into(),
+            user: self.user.into(),
+            certificate,
+            public_key: public_key.map(Into::into),
+            secret,
         }
     }
 
@@ -209,6 +261,7 @@ mod tests {
             password: PASSWORD,
             identity,
             allows_cleartext,
+            public_keys: &[],
         };
         authentication.switch_plugin(request)
     }

@@ -7,6 +7,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use crate::error_fix::key_fix;
 use peer_flow::error::{DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::apply::ConflictKind;
@@ -82,10 +83,12 @@ pub enum Error {
     /// The server asks for the actual password, but its identity is not verified. The password was not sent.
     UnprovenServer {
         /// `host:port`.
-        address: String,
-        user: String,
+        address: Box<str>,
+        user: Box<str>,
         /// SHA-256 of the server's certificate; `None` without TLS.
         certificate: Option<String>,
+        /// SHA-256 of the RSA key that the server has offered instead of TLS.
+        public_key: Option<Box<str>>,
         /// Name of the secret in which to pin the certificate; `None` if it must be pinned in the job.
         secret: Option<String>,
     },
@@ -582,12 +585,16 @@ impl Error {
                 address,
                 user,
                 certificate,
+                public_key,
                 secret,
             } => of_server(
                 ErrorCode::UnprovenServer,
                 address,
                 format!("`{address}` asks for the actual password of `{user}`, as after a restart or a wrong password"),
-                pin_fix(certificate.as_deref(), secret.as_deref()),
+                match public_key.as_deref().zip(secret.as_deref()) {
+                    Some((digits, secret)) => key_fix(digits, secret),
+                    None => pin_fix(certificate.as_deref(), secret.as_deref()),
+                },
             )
             .with_detail("the password was not sent, because the server's identity is not verified"),
             Self::Unexpected {

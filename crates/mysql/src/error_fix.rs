@@ -1,5 +1,6 @@
 //! What an operator can do about the errors that a server returns.
 
+use crate::public_key::PRINT_KEY_FINGERPRINT;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Remedy, Side};
 use peer_replication::redactable;
@@ -52,6 +53,13 @@ pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action
         (None, _) => Action::manual("enable TLS on the server, and do not connect with tls = \"disabled\"")
             .note("Behind MySQL Router, set its client_ssl_mode to PREFERRED."),
     }
+}
+
+/// The fix for an RSA key that a secret does not pin.
+pub(crate) fn key_fix(digits: &str, secret: &str) -> Action {
+    Action::manual(format!("check that {digits} is what {PRINT_KEY_FINGERPRINT}"))
+        .then(Action::shell(format!("peer secret trust {secret} --add")))
+        .note("Repeat on each machine.")
 }
 
 /// Returns the fix for a server error. `table` is the affected table, if known. Names that are taken from the server's message are as

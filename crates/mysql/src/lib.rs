@@ -45,6 +45,7 @@ mod object_store;
 pub mod objects;
 mod packet_socket;
 pub mod preflight;
+pub mod public_key;
 mod registry;
 mod response_guard;
 pub mod schema;

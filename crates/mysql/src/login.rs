@@ -9,11 +9,13 @@ use mysql_common::constants::CapabilityFlags;
 use mysql_common::io::ParseBuf;
 use mysql_common::packets::{AuthPlugin, HandshakePacket, HandshakeResponse, SslRequest};
 use mysql_common::proto::MySerialize;
-use peer_flow::login::TrustedCa;
 use peer_flow::login::credentials::{Credentials, UnusableSecret};
 use peer_flow::login::secrets::read_ca;
+use peer_flow::login::{ServerTrust, TrustedCa};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
+use peer_replication::redactable;
+use peer_replication::scope::AllowedSchemas;
 use peer_schema::stable_hash::hex256;
 use rustls_pki_types::CertificateDer;
 use socket2::{SockRef, TcpKeepalive};
@@ -28,9 +30,16 @@ use crate::unix_socket;
 
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 const COLLATION: u8 = 45;
+const ER_ACCESS_DENIED: u16 = 1045;
 /// Idle time after which TCP keepalive probes start.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// MySQL Router closes the connection of a client without `CLIENT_PLUGIN_AUTH`.
+const INSPECTION_CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_PROTOCOL_41
+    .union(CapabilityFlags::CLIENT_SECURE_CONNECTION)
+    .union(CapabilityFlags::CLIENT_PLUGIN_AUTH);
+/// One made-up account in three gets a plugin without a key.
+const KEY_ATTEMPTS_MAX: u32 = 20;
 
 pub(crate) struct ClientOptions {
     pub(crate) capabilities: CapabilityFlags,
@@ -131,12 +140,26 @@ impl<'a> PendingLogin<'a> {
             password: &credentials.password,
             identity: &identity,
             allows_cleartext: credentials.trust.cleartext,
+            public_keys: &credentials.trust.public_keys,
         };
-        let ok = authentication.run(&mut packets).await?;
         let version = greeting.server_version_str().into_owned();
+        let mut ok = authentication.run(&mut packets, nonce).await;
+        if let Err(Error::Server {
+            code: ER_ACCESS_DENIED,
+            message,
+            ..
+        }) = &mut ok
+            && version.ends_with("-router")
+            && !chain.is_empty()
+        {
+            *message = redactable!(
+                "{}; a correct password is also denied if MySQL Router has server_ssl_mode = DISABLED",
+                &*message
+            );
+        }
         Ok(LoggedIn {
             packets,
-            ok,
+            ok: ok?,
             identity,
             version,
         })
@@ -220,6 +243,7 @@ async fn abandon(mut packets: PacketSocket, terms: ClientOptions) -> Result<(), 
             secret: None,
         },
         allows_cleartext: false,
+        public_keys: &[],
     };
     let response = HandshakeResponse::new(
         None::<&[u8]>,
@@ -232,7 +256,7 @@ async fn abandon(mut packets: PacketSocket, terms: ClientOptions) -> Result<(), 
         terms.packet_bytes_max,
     );
     packets.write(&serialized(&response)).await?;
-    anonymous.run(&mut packets).await.map(drop)
+    anonymous.run(&mut packets, Vec::new()).await.map(drop)
 }
 
 /// Returns the SHA-256 of a server's certificate in hex; `None` if the server offers no TLS. Does not log in.
@@ -245,16 +269,7 @@ pub async fn server_certificate(host: &str, port: u16) -> Result<Option<String>,
 
 /// Like `server_certificate`, but also fails if `ca` is given and has not issued the certificate for this server.
 pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -> Result<Option<String>, Error> {
-    let spec = DatabaseSpec {
-        host: host.to_owned(),
-        port,
-        user: String::new(),
-        password: Secret::Text(String::new()),
-        tls: TlsMode::Preferred,
-        tls_ca: None,
-        tls_certificate: None,
-        ignores_binlog: false,
-    };
+    let spec = anonymous_at(host, port);
     let inspection = async {
         let server = PendingLogin::connect(&spec, None).await?;
         let mut packets = server.packets;
@@ -262,11 +277,7 @@ pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -
         if !greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL) {
             return Ok(Vec::new());
         }
-        // MySQL Router closes the connection of a client without `CLIENT_PLUGIN_AUTH`.
-        let capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
-            | CapabilityFlags::CLIENT_SECURE_CONNECTION
-            | CapabilityFlags::CLIENT_PLUGIN_AUTH
-            | CapabilityFlags::CLIENT_SSL;
+        let capabilities = INSPECTION_CAPABILITIES | CapabilityFlags::CLIENT_SSL;
         packets
             .write(&serialized(&SslRequest::new(capabilities, 1 << 24, COLLATION)))
             .await?;
@@ -283,6 +294,54 @@ pub async fn issued_certificate(host: &str, port: u16, ca: Option<&TrustedCa>) -
         require_issuer(&spec, ca, &chain)?;
     }
     Ok(chain.first().map(|certificate| hex256(certificate)))
+}
+
+/// Returns the SHA-256 in hex of the RSA key that a server offers on a connection without TLS; `None` if it offers none.
+///
+/// The key is part of a login, so this fails some logins with made-up accounts. A server chooses their plugins at random.
+pub async fn server_public_key(host: &str, port: u16) -> Option<String> {
+    let credentials = Credentials {
+        password: "none".to_owned(),
+        trust: ServerTrust::default(),
+        schemas: AllowedSchemas::default(),
+        client_identity: None,
+    };
+    let inspection = async {
+        for attempt in 0..KEY_ATTEMPTS_MAX {
+            let spec = DatabaseSpec {
+                user: format!("peer-reads-key-{attempt}"),
+                tls: TlsMode::Disabled,
+                ..anonymous_at(host, port)
+            };
+            let server = PendingLogin::connect(&spec, None).await.ok()?;
+            let greeting = parse_greeting(&server.greeting, &server.packets).ok()?;
+            let is_last = greeting.auth_plugin() != Some(AuthPlugin::CachingSha2Password);
+            let terms = ClientOptions {
+                capabilities: INSPECTION_CAPABILITIES,
+                packet_bytes_max: 1 << 24,
+            };
+            match server.log_in(&credentials, &TlsOffers::default(), terms).await {
+                Err(Error::UnprovenServer { public_key, .. }) => return public_key.map(Into::into),
+                Err(error) if !is_last && error.server_code().is_some() => {}
+                _ => break,
+            }
+        }
+        None
+    };
+    timeout(INSPECTION_TIMEOUT, inspection).await.ok()?
+}
+
+fn anonymous_at(host: &str, port: u16) -> DatabaseSpec {
+    DatabaseSpec {
+        host: host.to_owned(),
+        port,
+        user: String::new(),
+        password: Secret::Text(String::new()),
+        tls: TlsMode::Preferred,
+        tls_ca: None,
+        tls_certificate: None,
+        ignores_binlog: false,
+    }
 }
 
 /// Serializes a value as a packet body.

@@ -5,7 +5,7 @@
 
 /// `peer.redb`.
 pub const STORE: u64 = 6;
-pub const SECRET: u64 = 7;
+pub const SECRET: u64 = 8;
 pub const RELAY_LOG: u64 = 6;
 pub const SNAPSHOT: u64 = 6;
 /// `peer_meta` on a MySQL server.

@@ -94,6 +94,7 @@ pub fn credentials_of(store: &SecretStore, spec: &DatabaseSpec) -> Result<Creden
                     user: spec.user.clone(),
                 }),
                 cleartext: login.allows_cleartext,
+                public_keys: login.public_keys.clone(),
                 ..ServerTrust::default()
             },
             client_identity: None,

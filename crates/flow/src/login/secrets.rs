@@ -232,6 +232,8 @@ struct SecretFile {
     endpoints: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     certificates: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    public_keys: Vec<String>,
     #[serde(default)]
     uses: BTreeSet<SecretUse>,
     #[serde(default, skip_serializing_if = "AllowedSchemas::is_unlimited")]
@@ -255,6 +257,7 @@ impl SecretFile {
     fn trust(&self) -> ServerTrust {
         ServerTrust {
             certificates: self.certificates.clone(),
+            public_keys: self.public_keys.clone(),
             ca: self.ca.clone(),
             socket: self.socket.clone(),
             cleartext: self.cleartext,
@@ -379,6 +382,7 @@ impl SecretStore {
         let secret = SecretFile {
             endpoints: endpoints.to_vec(),
             certificates: trust.certificates.clone(),
+            public_keys: trust.public_keys.clone(),
             ca: trust.ca.clone(),
             socket: trust.socket.clone(),
             cleartext: trust.cleartext,
@@ -402,19 +406,25 @@ impl SecretStore {
         self.save(name, &secret)
     }
 
-    /// Replaces the pinned certificates and the CA by which the secret recognizes its servers.
-    pub fn trust(&self, name: &str, certificates: &[String], ca: Option<TrustedCa>) -> Result<PathBuf, SecretError> {
+    /// Replaces the certificates, keys and CA by which the secret recognizes its servers.
+    pub fn trust(&self, name: &str, pins: &ServerTrust) -> Result<PathBuf, SecretError> {
         let mut secret = self.read(&self.file_of(name)?)?;
-        secret.certificates = certificates.to_vec();
-        secret.ca = ca;
+        secret.certificates.clone_from(&pins.certificates);
+        secret.public_keys.clone_from(&pins.public_keys);
+        secret.ca.clone_from(&pins.ca);
         self.save(name, &secret)
     }
 
-    /// Lets a secret be sent to more endpoints, and to servers with more certificates.
-    pub fn extend(&self, name: &str, endpoints: &[String], certificates: &[String]) -> Result<PathBuf, SecretError> {
+    /// Lets a secret be sent to more endpoints, and to servers with the certificates and keys of `pins`.
+    pub fn extend(&self, name: &str, endpoints: &[String], pins: &ServerTrust) -> Result<PathBuf, SecretError> {
         let mut secret = self.read(&self.file_of(name)?)?;
-        secret.endpoints = secret.endpoints.iter().chain(endpoints).unique().cloned().collect();
-        secret.certificates = secret.certificates.iter().chain(certificates).unique().cloned().collect();
+        for (known, added) in [
+            (&mut secret.endpoints, endpoints),
+            (&mut secret.certificates, &pins.certificates[..]),
+            (&mut secret.public_keys, &pins.public_keys[..]),
+        ] {
+            *known = known.iter().chain(added).unique().cloned().collect();
+        }
         self.save(name, &secret)
     }
 
@@ -460,8 +470,10 @@ impl SecretStore {
                 is_defined: file.exists(),
             })?;
         }
+        let prefixed = |pins: &[String]| pins.iter().map(|digits| format!("sha256:{digits}")).collect();
         let written = SecretFile {
-            certificates: secret.certificates.iter().map(|digits| format!("sha256:{digits}")).collect(),
+            certificates: prefixed(&secret.certificates),
+            public_keys: prefixed(&secret.public_keys),
             ..secret.clone()
         };
         let fields = toml::to_string(&written).expect("every field has a form in TOML");
@@ -637,11 +649,22 @@ impl SecretStore {
                 "endpoints = [\"HOST:PORT\"] and either password = \"…\" or password_file = \"/path\"",
             )
         })?;
-        let certificates: Option<Vec<String>> = secret.certificates.iter().map(|text| fingerprint(text)).collect();
-        let fix = "certificates = [\"sha256:…\"], as written by `peer secret trust`";
-        let certificates = certificates
-            .ok_or_else(|| unusable(file, "`certificates` contains a value that is not a SHA-256 fingerprint", fix))?;
-        Ok(SecretFile { certificates, ..secret })
+        let fingerprints = |key: &str, pins: &[String]| {
+            let digits: Option<Vec<String>> = pins.iter().map(|text| fingerprint(text)).collect();
+            let fix = format!("{key} = [\"sha256:…\"], as written by `peer secret trust`");
+            digits.ok_or_else(|| {
+                unusable(
+                    file,
+                    &format!("`{key}` contains a value that is not a SHA-256 fingerprint"),
+                    fix,
+                )
+            })
+        };
+        Ok(SecretFile {
+            certificates: fingerprints("certificates", &secret.certificates)?,
+            public_keys: fingerprints("public_keys", &secret.public_keys)?,
+            ..secret
+        })
     }
 }
 
@@ -677,9 +700,12 @@ fn trust_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String
             fix,
         )
     };
-    let certificates = value("_CERTIFICATE").map_or(Some(Vec::new()), |list| {
-        list.split(',').map(|one| fingerprint(one.trim())).collect()
-    });
+    let fingerprints = |suffix: &str| {
+        let digits = value(suffix).map_or(Some(Vec::new()), |list| {
+            list.split(',').map(|one| fingerprint(one.trim())).collect()
+        });
+        digits.ok_or_else(|| invalid(suffix, "list fingerprints of the form sha256:…"))
+    };
     let socket = match value("_SOCKET") {
         Some(path) => Some(SocketLogin {
             path: path.into(),
@@ -689,7 +715,8 @@ fn trust_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String
         None => None,
     };
     Ok(ServerTrust {
-        certificates: certificates.ok_or_else(|| invalid("_CERTIFICATE", "list fingerprints of the form sha256:…"))?,
+        certificates: fingerprints("_CERTIFICATE")?,
+        public_keys: fingerprints("_PUBLIC_KEY")?,
         ca: value("_CA_FILE").map(|file| TrustedCa {
             file: file.into(),
             server_name: value("_SERVER_NAME"),
@@ -1026,7 +1053,7 @@ mod tests {
             .expect("is written");
         let known = |store: &SecretStore| store.password("a", ENDPOINT, nothing).expect("is given");
         assert_eq!(known(&store).trust.certificates, [old]);
-        store.trust("a", std::slice::from_ref(&new), None).expect("is written");
+        store.trust("a", &ServerTrust::pinning([new.clone()])).expect("is written");
         assert_eq!(
             (known(&store).text.as_str(), known(&store).trust.certificates),
             ("word", vec![new])

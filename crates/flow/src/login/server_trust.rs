@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct ServerTrust {
     /// SHA-256 fingerprints in hex. If there are any, the server must present one of these certificates.
     pub certificates: Vec<String>,
+    /// SHA-256 fingerprints in hex of the RSA keys with which the password may be encrypted on a connection without TLS.
+    pub public_keys: Vec<String>,
     pub ca: Option<TrustedCa>,
     pub socket: Option<SocketLogin>,
     /// Whether `mysql_clear_password` may be used over verified TLS.

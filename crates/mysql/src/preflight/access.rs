@@ -91,9 +91,15 @@ pub(crate) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, si
 pub(crate) fn check_identity(session: &Session, side: &str) -> Option<Diagnostic> {
     let object = format!("identity of the {side}");
     let check = Check::new(ErrorCode::ServerIdentity, &object);
+    let has_public_key = || (session.database().credentials()).is_ok_and(|login| !login.trust.public_keys.is_empty());
     Some(match session.identity()? {
         Identity::Proven => check.ok("verified by its certificate"),
         Identity::Socket { .. } => check.ok("reached through its Unix socket"),
+        Identity::Unproven { certificate: None, .. } if has_public_key() => check.warn(
+            "not verified: a pinned RSA key protects the password, but not the connection",
+            "a pinned certificate",
+            pin_fix(None, None),
+        ),
         Identity::Unproven { certificate, secret } => check.warn(
             "not verified: after a restart the server will ask for the actual password, which peer will not send",
             "a pinned certificate (in the secret, or in the job if the job contains the password)",

@@ -112,6 +112,8 @@ pub enum Secret {
 #[derive(Clone, PartialEq, Eq)]
 pub struct CommandLineLogin {
     pub password: String,
+    /// The fingerprints of the RSA keys that the user has accepted for a server without TLS.
+    pub public_keys: Vec<String>,
     /// A Unix socket that is used instead of the host and port.
     pub socket: Option<std::path::PathBuf>,
     pub allows_cleartext: bool,
