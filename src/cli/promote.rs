@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools;
-use peer_cluster::cutover::promotion::{completeness, require_applied_rules};
+use peer_cluster::cutover::promotion::{completeness, require_applied_rules, require_compared};
 use peer_cluster::cutover::{CutoverPhase, promotion_refused};
 use peer_mysql::cutover::takeover::{ServerAccess, install_objects, load_objects, raise_counters, retire_job};
 use peer_replication::check::JobGrants;
@@ -191,6 +191,9 @@ impl Promotion<'_> {
         if !state.logs_rows {
             self.log
                 .add("Note: the target has no binary log in row format, so the old source could not follow it afterwards.");
+        }
+        if self.command.check {
+            require_compared(&state, self.spec)?;
         }
         Ok(self.completeness(&position, &state))
     }

@@ -14,8 +14,7 @@ use peer_flow::disk::{RelayFolder, SpillFolder};
 use peer_flow::metrics::Metrics;
 use peer_mysql::connector::Connector;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
-use peer_replication::ids::{Generation, NodeId};
-use peer_replication::topology::LastFence;
+use peer_replication::ids::{Generation, JobName, NodeId};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -500,17 +499,8 @@ fn start_job_table(
     })
     .map_err(not_started)?;
     let view = jobs.watch();
-    me.connector().last_fences().provide(move |job| {
-        let view = view.borrow();
-        let record = view.get(job)?;
-        let resync_version = || record.job_spec().map_or(0, |spec| spec.scope().full_resync_version());
-        record.claim.as_ref().map(|claim| LastFence {
-            server_uuid: claim.target_uuid.clone(),
-            incarnation: claim.incarnation,
-            epoch: claim.epoch,
-            filtered: claim.filtered.barred(resync_version),
-        })
-    });
+    let lookup = move |job: &JobName| view.borrow().last_fences(job);
+    me.connector().last_fences().provide(lookup);
     let table = jobs.clone();
     supervisor.monitor("job-table", async move { table.ended().await });
     let input = (me.clone(), jobs.watch(), shared_state(changed));

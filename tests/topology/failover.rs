@@ -182,6 +182,10 @@ fn run_seeds(kind: Kind, access: Access, side: Side) {
         application.stop();
         trial.drill.await_flow();
         trial.drill.await_equal();
+        if is_asynchronous && side == Side::Target {
+            let is_compared = "SELECT COUNT(*) = 0 FROM peer_meta.inherited_rows";
+            trial.drill.await_on(&trial.drill.target, is_compared, "1");
+        }
         trial.drill.run(NEW, &["verify", "shop"]);
         if !is_asynchronous {
             trial.site().await_whole();

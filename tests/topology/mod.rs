@@ -3,6 +3,8 @@
 mod cutover;
 mod drill;
 mod failover;
+mod filters;
+mod former_primary;
 mod proxies;
 mod roles;
 mod site;

@@ -243,41 +243,6 @@ fn p21_standby_that_filters_or_hangs_is_reported_and_does_not_stop_the_job() {
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p21_replica_that_has_filtered_rows_takes_over_only_with_a_resync() {
-    let drill = Drill::start(
-        "filtered",
-        Site::single("old", MYSQL),
-        Site::start("new", Kind::Replicas(MYSQL), 2),
-    );
-    let site = &drill.target;
-    let standby = site.members[1];
-    // This filter excludes the meta schema too.
-    let keep_only = |tables| {
-        let change = format!("CHANGE REPLICATION FILTER REPLICATE_DO_TABLE = ({tables})");
-        sql(standby, &format!("STOP REPLICA; {change}; START REPLICA"));
-    };
-    let await_problem = |words: &str| drill.await_status(words, |status| status["problem"].to_string().contains(words));
-    keep_only("shop.other");
-    await_problem("has replication filters");
-    drill.await_flow();
-    site.await_caught_up(standby);
-    keep_only("");
-    drill.await_flow();
-    site.await_caught_up(standby);
-    await_problem("could not take over: it had replication filters");
-    assert!(drill.run(NEW, &["check", "shop.toml"]).contains("it had replication filters"));
-
-    site.crash();
-    let status = await_problem("had replication filters as a replica");
-    assert_eq!(status["caught_up"], false);
-    drill.assert_refused(NEW, &["promote", "shop", "--check"], "peer resync shop");
-    drill.run(NEW, &["resync", "shop", "--yes"]);
-    drill.await_equal();
-    drill.await_flow();
-}
-
-#[test]
-#[ignore = "needs MySQL"]
 fn p21_check_names_the_standby_that_lacks_a_setting() {
     const SETTING: &str = "SET GLOBAL explicit_defaults_for_timestamp";
     let target = Site::start("new", Kind::Replicas("5.7"), 2);

@@ -1,13 +1,14 @@
-//! Lets every login ask the job table where a job last took its fence. A former primary that is the only server to answer cannot be
-//! recognized otherwise.
+//! Lets every login ask the job table where the jobs of a target last took their fences. A former primary that is the only server
+//! to answer cannot be recognized otherwise.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use peer_replication::ids::JobName;
-use peer_replication::topology::{LastFence, Purpose};
+use peer_replication::topology::{LastFence, Purpose, WritingJob};
 
-type Lookup = Box<dyn Fn(&JobName) -> Option<LastFence> + Send + Sync>;
+type Lookup = Box<dyn Fn(&JobName) -> BTreeMap<JobName, LastFence> + Send + Sync>;
 
 /// Clones share the lookup. A command that logs in by itself has none.
 #[derive(Clone, Default)]
@@ -15,16 +16,19 @@ pub struct LastFences(Arc<OnceLock<Lookup>>);
 
 impl LastFences {
     /// Only the first call has an effect.
-    pub fn provide(&self, lookup: impl Fn(&JobName) -> Option<LastFence> + Send + Sync + 'static) {
+    pub fn provide(&self, lookup: impl Fn(&JobName) -> BTreeMap<JobName, LastFence> + Send + Sync + 'static) {
         self.0.get_or_init(|| Box::new(lookup));
     }
 
     /// Returns the purpose with which to choose a job's target.
     pub fn purpose(&self, job: &JobName, meta_schema: &str) -> Purpose {
-        Purpose::Write {
-            job: job.clone(),
-            meta_schema: meta_schema.to_owned(),
-            last: self.0.get().and_then(|lookup| lookup(job)),
+        Purpose::Write(self.writer(job, meta_schema))
+    }
+
+    pub(crate) fn writer(&self, job: &JobName, meta_schema: &str) -> WritingJob {
+        WritingJob {
+            last: self.0.get().map_or_default(|lookup| lookup(job)),
+            ..WritingJob::new(job, meta_schema)
         }
     }
 }

@@ -29,8 +29,8 @@ pub const TARGET_NAME: &str = "IF(JSON_VALID(definition), \
 
 /// Whether a meta schema can hold a table of this name.
 pub(crate) fn is_own_table(name: &str) -> bool {
-    const NAMES: &str = "acknowledged catalog conflict copy cutover ddl_journal dropped_trigger fence fence_server heartbeat installed_object \
-                         lost_rows progress scope session shared_table stored_object table_definition verification";
+    const NAMES: &str = "acknowledged catalog conflict copy cutover ddl_journal dropped_trigger fence fence_server heartbeat inherited_rows \
+                         installed_object lost_rows progress scope session shared_table stored_object table_definition verification";
     NAMES.split(' ').chain(FORMER_TABLES).any(|own| own == name)
         || [MARKER_TABLE, "ddl_begun_", "ddl_renamed_"]
             .iter()

@@ -11,6 +11,8 @@ use peer_cluster::job_table::merge::{hash, table_hash};
 use peer_cluster::job_table::{DatabaseGroup, JobRecord, Register};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::GROUP_PREFIX;
+use peer_replication::job::document::has_same_target;
+use peer_replication::topology::LastFence;
 
 /// All records that this peer knows, including the tombstones of purged jobs.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +57,23 @@ impl TableView {
     pub(crate) fn visible_to(&self, caller: &Caller) -> impl Iterator<Item = &Arc<JobRecord>> {
         self.records()
             .filter(|record| record.is_alive() && caller.covers(&record.name))
+    }
+
+    /// Returns the last fences of the jobs that name the same target servers as `job`, including its own.
+    pub(crate) fn last_fences(&self, job: &JobName) -> BTreeMap<JobName, LastFence> {
+        let Some((_, own)) = self.get(job).and_then(|record| record.newest_spec()) else {
+            return BTreeMap::new();
+        };
+        let last_fence = |record: &Arc<JobRecord>| {
+            let claim = record.claim.as_ref()?;
+            let fence = || LastFence {
+                server_uuid: claim.target_uuid.clone(),
+                incarnation: claim.incarnation,
+                epoch: claim.epoch,
+            };
+            has_same_target(&record.newest_spec()?.1.spec, &own.spec).then(|| (record.name.clone(), fence()))
+        };
+        self.records().filter_map(last_fence).collect()
     }
 
     /// Returns the database group with this name, if it exists.

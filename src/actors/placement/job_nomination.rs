@@ -321,7 +321,6 @@ impl JobNomination {
                 .map(|claim| claim.owner_name.clone()),
             last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
             began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
-            filtered: record.claim.as_ref().map_or_default(|claim| claim.filtered.clone()),
             restarts: record.restart,
             event_count: record.event_count(),
             skips: record.current_skips(),

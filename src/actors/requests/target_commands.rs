@@ -74,7 +74,6 @@ pub(crate) async fn fence_target(
         spec: record.newest_spec().map(|(dot, _)| dot.clone()).unwrap_or_default(),
         at: peer.now_rfc3339(),
         began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
-        filtered: record.claim.as_ref().map_or_default(|claim| claim.filtered.clone()),
         last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
         ..Claim::default()
     };

@@ -201,8 +201,8 @@ impl LocalSink {
         Some(claim.clone())
     }
 
-    /// Returns an updated claim to publish if the job has just made its first commit, if its filtered standbys have changed, or if
-    /// this sink now reports its own progress, which removes the previous sink's progress from the claim.
+    /// Returns an updated claim to publish if the job has just made its first commit, or if this sink now reports its own progress,
+    /// which removes the previous sink's progress from the claim.
     pub(crate) fn updated_claim(&mut self) -> Option<Claim> {
         let claim = self.claim.as_mut().filter(|_| self.actor.is_some())?;
         let status = self.status.borrow();
@@ -220,12 +220,7 @@ impl LocalSink {
         if is_measured {
             (claim.last, self.last) = (None, None);
         }
-        let resync_version = || self.start.spec.scope().full_resync_version();
-        claim.filtered = claim
-            .filtered
-            .updated(&status.filtered_servers, &claim.target_uuid, resync_version);
-        let has_other_filters = std::mem::replace(&mut self.start.filtered, claim.filtered.clone()) != claim.filtered;
-        (has_begun || is_measured || has_other_filters).then(|| {
+        (has_begun || is_measured).then(|| {
             claim.rewrites += 1;
             claim.clone()
         })

@@ -3,7 +3,7 @@
 //! Messages carry only commands, events and summaries. Row data never passes through an actor mailbox.
 
 use peer_cluster::check::PrecedingJobs;
-use peer_cluster::job_table::{Claim, Dot, FilteredServers, FirstCommit, LastProgress, TaskReport};
+use peer_cluster::job_table::{Claim, Dot, FirstCommit, LastProgress, TaskReport};
 use peer_flow::error::FlowError;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
 use peer_replication::job::skip::Skips;
@@ -50,7 +50,6 @@ pub struct StartSink {
     /// The job's progress when its last sink ended, according to the job table.
     pub last: Option<Box<LastProgress>>,
     pub began: Option<Box<FirstCommit>>,
-    pub filtered: FilteredServers,
     pub restarts: u64,
     /// See `JobRecord::event_count`.
     pub event_count: u64,
@@ -75,7 +74,6 @@ impl StartSink {
             spec: self.dot.clone(),
             moves: self.moves,
             began: self.began.clone(),
-            filtered: self.filtered.clone(),
             ..Claim::default()
         }
     }

@@ -16,7 +16,7 @@ use peer_mysql::credentials;
 use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::verify::comparison::{self, VerifyArgs, key_text};
 use peer_replication::diagnostic::redactable::Redactable;
-use peer_replication::ids::JobId;
+use peer_replication::ids::{Epoch, JobId};
 use peer_replication::job::document::verifies_continuously;
 use peer_replication::job::{JobSpec, Task};
 use peer_replication::stream::CopyRow;
@@ -37,7 +37,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
 use crate::actors::verify::runs::{begin, compare_all, spec_of, streaming_args};
 use crate::actors::verify::target::ComparedTarget;
-use crate::actors::verify::{after_resync, findings};
+use crate::actors::verify::{after_failover, after_resync, findings};
 
 /// Interval at which this peer checks for jobs with continuous verification, and for changed rows that are due for comparison.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +56,12 @@ const RATE_MIN: u64 = 10;
 const DIFFERING_MAX: usize = 10_000;
 
 /// Runs continuous verification for each job that enables it and whose sink runs on this peer, until `stop` is cancelled. For all
-/// jobs of this peer, it also closes the findings of tables that have been resynchronized.
+/// jobs of this peer, it also closes the findings of tables that have been resynchronized, and compares a target that has
+/// failed over.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut running: HashMap<JobId, (u64, AbortOnDropHandle<()>)> = HashMap::new();
     let mut closing: HashMap<JobId, AbortOnDropHandle<()>> = HashMap::new();
+    let mut confirming: HashMap<(JobId, Epoch), AbortOnDropHandle<()>> = HashMap::new();
     let mut polls = ticker(POLL_INTERVAL);
     loop {
         tokio::select! {
@@ -75,6 +77,14 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
                     job.name.clone(),
                     after_resync::close_findings(peer.clone(), job.clone()),
                 )
+            });
+        }
+        let inherited_at = |job: &JobId| peer.me().verify_feeds().get(job)?.inherited_at();
+        confirming.retain(|(job, at), task| inherited_at(job) == Some(*at) && !task.is_finished());
+        for key in jobs.iter().filter_map(|job| Some((job.clone(), inherited_at(job)?))) {
+            confirming.entry(key).or_insert_with_key(|(job, at)| {
+                let comparing = after_failover::run(peer.clone(), job.clone(), *at);
+                spawn_for_job("continuous-verification", job.name.clone(), comparing)
             });
         }
         let wanted: BTreeMap<JobId, u64> = jobs

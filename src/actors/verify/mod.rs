@@ -1,5 +1,6 @@
 //! Runs `peer verify` and continuous verification on the peer of a job's sink.
 
+mod after_failover;
 mod after_resync;
 pub(crate) mod continuous;
 pub(crate) mod findings;

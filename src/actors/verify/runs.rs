@@ -32,8 +32,7 @@ use peer_replication::job::{JobSpec, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::topology::Purpose;
 use peer_replication::verify::{
-    ExtraRows, NAMED, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, Verdict, VerifyReport, VerifyRequest,
-    query_timeout,
+    ExtraRows, NAMED, ROWS_MAX, Repair, RowsRequest, RowsResponse, TableResult, VerifyReport, VerifyRequest, query_timeout,
 };
 use peer_replication::wire::Json;
 use peer_schema::sql::name::TableName;
@@ -637,6 +636,7 @@ async fn run(
     // `started_at` is `None` for a resumed comparison, because its first rows were read at an unknown time before the
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
+    let inherited_at = peer.me().verify_feeds().get(job).and_then(|feed| feed.inherited_at());
     let order = report.borrow().order.clone();
     let is_repair = order.repair == Repair::Apply;
     let mut comparing = std::pin::pin!(async {
@@ -679,14 +679,14 @@ async fn run(
         findings::record(&peer, job, &last).await;
     }
     if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().get(job), started_at)
-        && last.is_full_pass()
-        && Verdict::of_report(&last) != Verdict::Different
-        && last
-            .tables
-            .iter()
-            .all(|table| table.is_complete() || table.left_out.is_some())
+        && last.has_found_all_equal()
     {
         feed.offer_full_report(last.clone(), started_at);
+        if let Some(at) = inherited_at
+            && let Err(error) = target.confirm_inherited(&peer, job, at).await
+        {
+            warn!(job = %job, %error, "cannot record that the target is equal after its failover");
+        }
     }
     let rows = last.rows();
     let differences = last.differences();

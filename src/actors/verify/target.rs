@@ -5,7 +5,7 @@ use std::sync::Arc;
 use peer_flow::error::FlowError;
 use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::verify::comparison::{self, VerifyArgs};
-use peer_replication::ids::JobId;
+use peer_replication::ids::{Epoch, JobId};
 use peer_replication::job::{JobSpec, SinkSpec};
 use peer_replication::scope::JobScope;
 use peer_replication::stream::CopyRow;
@@ -61,6 +61,16 @@ impl ComparedTarget {
             }
             Self::Kafka(topics) => Box::pin(topics.run(&args)).await,
         }
+    }
+
+    /// Records that the rows which the target inherited in the epoch `at` have been found equal to the source's.
+    pub(super) async fn confirm_inherited(&self, peer: &PeerHandle, job: &JobId, at: Epoch) -> Result<(), FlowError> {
+        let Self::Mysql(target) = self else { return Ok(()) };
+        target.confirm_inherited(job, at).await?;
+        if let Some(feed) = peer.me().verify_feeds().get(job) {
+            feed.confirm_inherited(at);
+        }
+        Ok(())
     }
 
     /// Saves the report on the target, and returns whether that succeeded. Only the job's owner can write to a meta topic, so the

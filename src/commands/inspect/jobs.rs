@@ -116,7 +116,8 @@ fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
 fn site_warning(brief: &TaskBrief) -> Option<Redactable> {
     let code = brief
         .site_warning
-        .or(brief.is_source_stopped.then_some(ErrorCode::SourceReplicaStopped))?;
+        .or(brief.is_source_stopped.then_some(ErrorCode::SourceReplicaStopped))
+        .or(brief.has_inherited_rows.then_some(ErrorCode::RowsInherited))?;
     Some(format!("{code} {}", title(code).unwrap_or_default()).into())
 }
 

@@ -8,6 +8,7 @@ use peer_replication::job::JobSpec;
 use peer_replication::scope::TableLimits;
 use peer_replication::stream::TransactionSet;
 use peer_replication::text::wall_time::rfc3339;
+use peer_replication::topology::inherited_rows;
 use peer_replication::topology::{ServerProbe, ServerRole};
 use peer_schema::printable::abbreviated_list;
 
@@ -101,6 +102,22 @@ pub fn require_applied_rules(state: &StandbyState, spec: &JobSpec) -> Result<(),
     Err(promotion_refused(&spec.name, found, fix))
 }
 
+/// Fails if nothing shows that the target has the rows of its position. That does not prevent a promotion.
+///
+/// # Errors
+/// The target is a former replica whose rows have not been found equal to the source's.
+pub fn require_compared(state: &StandbyState, spec: &JobSpec) -> Result<(), Diagnostic> {
+    if !state.has_inherited_rows || !spec.promises_equality() {
+        return Ok(());
+    }
+    let fix = Action::job_command("verify", &[]).for_job(&spec.name);
+    let fix = fix.note("If the source is lost, the promotion works without --check.");
+    Err(Diagnostic {
+        fix,
+        ..inherited_rows(None)
+    })
+}
+
 /// Says up to where the target has the source's transactions. `caught_up_ms` is a time at which the job is known to have had them all,
 /// in milliseconds since 1970; it is later than the last commit if the source was idle.
 pub fn completeness(position: &TransactionSet, state: &StandbyState, caught_up_ms: Option<u64>, omissions: &[String]) -> String {
@@ -116,6 +133,9 @@ pub fn completeness(position: &TransactionSet, state: &StandbyState, caught_up_m
         text += &format!(", except for {}", abbreviated_list(&exceptions));
     }
     text += ". Later ones may be missing.";
+    if state.has_inherited_rows {
+        text += " So may earlier rows, because this server was a replica and has not been found equal to the source since.";
+    }
     if let Some(transaction) = &state.unfinished_change {
         text += &format!(" The schema change {transaction} may be partly applied.");
     }

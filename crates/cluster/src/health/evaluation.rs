@@ -175,7 +175,7 @@ pub fn evaluate(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthConte
     let alert = context.alerted.get(&subject).copied();
     let has_site_warning = job
         .running()
-        .is_some_and(|brief| brief.site_warning.is_some() || brief.is_source_stopped);
+        .is_some_and(|brief| brief.site_warning.is_some() || brief.is_source_stopped || brief.has_inherited_rows);
     let has_warning = has_site_warning
         || purge_in_ms.is_some()
         || alert.is_some()

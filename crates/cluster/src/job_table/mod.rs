@@ -2,7 +2,6 @@
 
 pub(crate) mod database_group;
 pub(crate) mod failure;
-mod filtered_servers;
 pub mod merge;
 pub mod operations;
 pub(crate) mod record;
@@ -13,7 +12,6 @@ pub mod versions;
 
 pub use database_group::{DatabaseGroup, unknown_group};
 pub use failure::{Cause, MOVES_MAX, Move, RunId};
-pub use filtered_servers::FilteredServers;
 pub use record::{
     Claim, Dot, DotError, FirstCommit, HistoryEntry, Hold, HoldKind, JobRecord, LastProgress, MirroredFrom, PastSpec, SpecEntry,
 };

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::job_table::filtered_servers::FilteredServers;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq, SourceEpoch};
 use peer_replication::job::document::from_document;
@@ -226,8 +225,6 @@ pub struct Claim {
     /// The job's progress when its last sink stopped; `None` if unknown, or if a later sink has reached the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Box<LastProgress>>,
-    #[serde(default, skip_serializing_if = "FilteredServers::is_empty")]
-    pub filtered: FilteredServers,
     #[serde(flatten)]
     pub extra: Extra,
 }

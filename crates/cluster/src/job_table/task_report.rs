@@ -113,6 +113,9 @@ pub struct TaskBrief {
     /// Whether the source is a replica that is not replicating.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_source_stopped: bool,
+    /// Whether the target has yet to be compared after its failover.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_inherited_rows: bool,
     /// Rows per second, as a whole number.
     pub rows_per_s: u64,
     /// Why the sink is blocked, or its latest error while it is starting. Truncated.
@@ -159,6 +162,7 @@ impl TaskBrief {
             is_stale: status.stale.is_some(),
             site_warning: on_target.first().copied(),
             is_source_stopped: !on_source.is_empty(),
+            has_inherited_rows: status.warnings.iter().any(|warning| warning.code == ErrorCode::RowsInherited),
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status
                 .reason

@@ -194,8 +194,9 @@ impl SinkMeter {
         self.state.lock().status.warnings = warnings;
     }
 
-    pub fn add_filtered_servers(&self, uuids: Vec<String>) {
-        self.state.lock().status.filtered_servers.extend(uuids);
+    /// See [`Sink::inherited_at`](crate::sink::Sink::inherited_at).
+    pub fn set_inherited(&self, at: Option<Epoch>) {
+        self.feed.set_inherited(at);
     }
 
     /// Records commits that reached only a former primary. The warning lasts until the task ends.
@@ -481,6 +482,7 @@ impl SinkMeter {
             && state.lag.is_caught_up(now);
         status.warnings.extend(state.lost_commits.clone());
         status.warnings.extend(state.source_warning.clone());
+        status.warnings.extend(self.feed.inherited_warning());
         status.warnings.sort_by_key(|warning| warning.code.number());
         self.feed.set_caught_up(status.caught_up);
         status

@@ -85,6 +85,11 @@ pub trait Sink: Sized + Send {
         0
     }
 
+    /// Returns the epoch in which the job moved to a former replica, until that server's rows have been found equal to the source's.
+    fn inherited_at(&self) -> Option<Epoch> {
+        None
+    }
+
     /// Records the peer that is about to run the source task, and returns that task's epoch.
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError>;
 

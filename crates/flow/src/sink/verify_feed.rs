@@ -10,8 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use peer_replication::apply::{Group, GroupTables};
-use peer_replication::ids::JobId;
+use peer_replication::diagnostic::Diagnostic;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::ids::{Epoch, JobId};
 use peer_replication::stream::{CopyRow, TransactionId, TransactionSet};
+use peer_replication::topology::inherited_rows;
 use peer_replication::verify::{ContinuousReport, RecentChanges, VerifyReport};
 use peer_schema::row::Key;
 use peer_schema::sql::name::TableName;
@@ -47,6 +50,9 @@ struct State {
     report: Option<ContinuousReport>,
     /// The report and start time of an operator-requested comparison that found all rows equal.
     proof: Option<(VerifyReport, Instant)>,
+    inherited_at: Option<Epoch>,
+    /// Why the inherited rows could not be compared.
+    inherited_failure: Option<Redactable>,
 }
 
 impl Default for VerifyFeed {
@@ -59,6 +65,8 @@ impl Default for VerifyFeed {
             last_change: None,
             report: None,
             proof: None,
+            inherited_at: None,
+            inherited_failure: None,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -126,6 +134,29 @@ impl VerifyFeed {
             Some(names) => names.insert(row.table.clone()),
             None => false,
         });
+    }
+
+    pub(crate) fn set_inherited(&self, at: Option<Epoch>) {
+        self.state.lock().inherited_at = at;
+    }
+
+    /// See [`Sink::inherited_at`](crate::sink::Sink::inherited_at).
+    pub fn inherited_at(&self) -> Option<Epoch> {
+        self.state.lock().inherited_at
+    }
+
+    /// Records that the rows were found equal, unless the target has failed over again since the epoch `at`.
+    pub fn confirm_inherited(&self, at: Epoch) {
+        self.state.lock().inherited_at.take_if(|latest| *latest == at);
+    }
+
+    pub fn set_inherited_failure(&self, failure: Option<Redactable>) {
+        self.state.lock().inherited_failure = failure;
+    }
+
+    pub(crate) fn inherited_warning(&self) -> Option<Diagnostic> {
+        let state = self.state.lock();
+        state.inherited_at.map(|_| inherited_rows(state.inherited_failure.as_ref()))
     }
 
     /// Sets how many changed rows are compared per second. With 0, no rows are recorded.

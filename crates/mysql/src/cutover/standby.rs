@@ -3,11 +3,13 @@
 use peer_replication::cutover::StandbyState;
 use peer_replication::ddl::takeover::Attempt;
 use peer_replication::ids::JobId;
+use peer_replication::topology::Purpose;
 
 use crate::error::Error;
 use crate::session::Session;
 use crate::sink::ddl::journal;
-use crate::sink::ownership::{Meta, fence_row, progress_store};
+use crate::sink::ownership::{Meta, fence_row, inherited_rows, progress_store};
+use crate::topology;
 
 /// Returns the job's position as text, and the rest of its state; `None` unless the job has begun on this server.
 pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<(String, StandbyState)>, Error> {
@@ -26,6 +28,7 @@ pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Res
     };
     let copy = progress_store::read_copy(session, meta, job).await?;
     let intent = journal::pending(session, meta, job).await?;
+    let server = topology::probe(session, &Purpose::write(&job.name, meta.schema())).await?;
     let state = StandbyState {
         instance: fence.instance,
         commit_us,
@@ -36,6 +39,7 @@ pub(super) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Res
         runs_events,
         logs_rows,
         scope: progress_store::read_json(session, meta, job, "scope").await?,
+        has_inherited_rows: server.has_inherited(&job.name) || inherited_rows::read(session, meta, &job.name).await?.is_some(),
     };
     Ok(Some((position, state)))
 }

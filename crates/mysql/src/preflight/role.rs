@@ -2,6 +2,7 @@
 
 use peer_replication::check::finding::Check;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode, Severity};
+use peer_replication::topology::WritingJob;
 use peer_replication::topology::{Purpose, ServerProbe, choose, source_warning, target_warnings};
 
 use crate::error::Error;
@@ -21,10 +22,10 @@ pub(crate) async fn check(
         Ok(server) => {
             let warning = match purpose {
                 Purpose::Read => source_warning(server),
-                Purpose::Write { job, meta_schema, .. } => {
+                Purpose::Write(WritingJob { job, meta_schema, .. }) => {
                     // For a writable server outside a group, the check of its channels mentions the grant.
                     let is_plain = server.accepts_writes() && !server.is_in_group();
-                    let mut warnings = target_warnings(server, &site, job, meta_schema, &[]).into_iter();
+                    let mut warnings = target_warnings(server, &site, job, meta_schema).into_iter();
                     warnings.find(|warning| !is_plain || warning.code != ErrorCode::RoleUnknown)
                 }
             };

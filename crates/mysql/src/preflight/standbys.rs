@@ -38,11 +38,10 @@ pub(crate) async fn check(primary: &mut Session, spec: &JobSpec, task: Task) -> 
     )
     .await;
     let listed: Vec<ServerProbe> = answers.iter().flatten().flatten().cloned().collect();
-    let purpose = chosen.connector().last_fences().purpose(&spec.name, spec.sink.meta_schema());
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
-            Ok(Ok(standby)) => compare(primary, &standby, &listed, purpose.filtered()).await,
+            Ok(Ok(standby)) => compare(primary, &standby, &listed).await,
             Ok(Err(obstacle)) => Err(obstacle),
             Err(_) => Err((
                 "the server does not respond".into(),
@@ -107,18 +106,13 @@ async fn check_binary_log(session: &mut Session, spec: &JobSpec) -> Result<(), S
 
 /// Checks how a standby follows the primary. The primary is queried last, so that transactions replicated in the meantime do
 /// not look errant.
-async fn compare(
-    primary: &mut Session,
-    standby: &ServerProbe,
-    listed: &[ServerProbe],
-    filtered: &[String],
-) -> Result<(), StandbyProblem> {
+async fn compare(primary: &mut Session, standby: &ServerProbe, listed: &[ServerProbe]) -> Result<(), StandbyProblem> {
     let head = topology::read(primary, &Purpose::Read, ProbeDepth::Comparison).await;
     let head = head.map_err(classify_problem)?;
     let errant = standby.executed.subtract(&head.executed);
     // The members of a group or cluster agree on every transaction, but Galera's nodes may number them differently.
     if errant.is_empty() || standby.membership != GroupMembership::None {
-        let flaw = standby_flaw(standby, &head, listed, filtered);
+        let flaw = standby_flaw(standby, &head, listed);
         return flaw.map_or(Ok(()), |(finding, fix)| Err((finding.into(), fix.into())));
     }
     let fix = "inspect these transactions with mysqlbinlog, because they take effect after a failover";

@@ -71,6 +71,10 @@ impl Sink for Target {
         self.committer_ref().owner_ref().previous_crashes()
     }
 
+    fn inherited_at(&self) -> Option<Epoch> {
+        self.committer_ref().owner_ref().inherited_at()
+    }
+
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
         Ok(self.committer().owner().record_source(source).await?)
     }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::sink::ownership::inherited_rows;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use peer_replication::job::database::address;
@@ -44,6 +45,7 @@ pub struct Owner {
     job: JobId,
     epoch: Epoch,
     previous_crashes: u32,
+    inherited_at: Option<Epoch>,
     /// The origin that the sessions attach to their DDL statements. It is the local origin if the job has no loop guard.
     origin: Origin,
 }
@@ -56,9 +58,14 @@ impl Owner {
         let server = topology::require(&mut control, target.purpose()).await?;
         upgrade::ensure(&mut control, &meta).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
+        // This comes first, because the next statement overwrites the evidence of the failover.
+        if server.has_inherited(&request.job.name) {
+            inherited_rows::record(&mut control, &meta, &request.job.name, epoch).await?;
+        }
         fence_server::record(&mut control, &meta, &request.job, epoch, &server).await?;
         upgrade::settle_contracts(&mut control, &meta, (&request.job, epoch), target.sink()).await?;
         let previous_crashes = fence::crash_count(&mut control, &meta, &request.job).await?;
+        let inherited_at = inherited_rows::read(&mut control, &meta, &request.job.name).await?;
         let server_uuid = control.server_uuid().to_owned();
         Ok(Self {
             target: target.clone(),
@@ -70,6 +77,7 @@ impl Owner {
             job: request.job.clone(),
             epoch,
             previous_crashes,
+            inherited_at,
             origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
         })
     }
@@ -81,6 +89,10 @@ impl Owner {
     /// Returns how many consecutive previous owners died right after taking the job.
     pub(crate) fn previous_crashes(&self) -> u32 {
         self.previous_crashes
+    }
+
+    pub(crate) fn inherited_at(&self) -> Option<Epoch> {
+        self.inherited_at
     }
 
     pub(crate) fn job(&self) -> &JobId {

@@ -44,12 +44,10 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
                 return refused(refusal);
             }
             let (job, meta_schema) = (&target.job().name, &target.sink().meta_schema);
-            meter.add_filtered_servers(site.filtering(&probe));
             let recorded = record(target, &observer.observe(began.elapsed(), &probe, job)).await;
             let recorded = recorded.inspect_err(|error| debug!(%error, "cannot record whether the target is a standby"));
             if !matches!(recorded, Ok(true)) {
-                let purpose = target.database().connector().last_fences().purpose(job, meta_schema);
-                meter.set_site_warnings(target_warnings(&probe, &site, job, meta_schema, purpose.filtered()));
+                meter.set_site_warnings(target_warnings(&probe, &site, job, meta_schema));
             }
         }
         tokio::select! {

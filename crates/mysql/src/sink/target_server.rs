@@ -7,7 +7,7 @@ use std::sync::Arc;
 use peer_replication::ids::JobId;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::topology::{Purpose, choose};
+use peer_replication::topology::{Purpose, WritingJob, choose};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -50,7 +50,8 @@ impl TargetServers {
     /// # Errors
     /// The job has `hosts`, and none of them can be chosen.
     pub async fn target(&self, sink: &MysqlSink, job: &JobId) -> Result<TargetSpec, Error> {
-        let purpose = self.connector.last_fences().purpose(&job.name, &sink.meta_schema);
+        let writer = self.connector.last_fences().writer(&job.name, &sink.meta_schema);
+        let purpose = Purpose::Write(writer.clone());
         let servers = sink.servers();
         let mut chosen = &sink.endpoint;
         let mut site = None;
@@ -62,7 +63,11 @@ impl TargetServers {
             let probes = watch.latest().await;
             // If none answers, connecting to the first reports the reason.
             if !probes.answered.is_empty() || probes.refusal.is_some() {
-                let primary = choose(&probes, &purpose).map_err(refused)?;
+                let starting = Purpose::Write(WritingJob {
+                    is_starting: true,
+                    ..writer
+                });
+                let primary = choose(&probes, &starting).map_err(refused)?;
                 chosen =
                     (servers.iter().find(|server| address(server) == primary.address)).expect("the probe came from this list");
             }

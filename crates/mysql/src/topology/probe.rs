@@ -80,8 +80,8 @@ pub(crate) async fn read(session: &mut Session, purpose: &Purpose, depth: ProbeD
         let form = session.flavor().gtid_form();
         probe.executed = positions::executed(session, form).await?;
     }
-    if let Purpose::Write { meta_schema, .. } = purpose {
-        probe.fences = fence_server::read(session, meta_schema).await?;
+    if let Purpose::Write(writer) = purpose {
+        probe.fences = fence_server::read(session, &writer.meta_schema).await?;
     }
     Ok(probe)
 }

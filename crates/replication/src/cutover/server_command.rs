@@ -256,6 +256,9 @@ pub struct StandbyState {
     /// The rules that the target has applied. An update of the job may have replaced them since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<JobScope>,
+    /// Whether the server is a former replica whose rows have not been found equal to the source's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_inherited_rows: bool,
 }
 
 impl StandbyState {

@@ -326,6 +326,7 @@ error_codes! {
     RoleUnknown = 2407,
     SourceReplicaStopped = 2408,
     GroupReplicationRules = 2409,
+    RowsInherited = 2410,
 }
 
 impl ErrorCode {

@@ -191,6 +191,15 @@ pub fn has_reverse_job(document: &Value, job: &JobName) -> bool {
     document["sink"]["reverse_job"] == job.0
 }
 
+pub fn has_same_target(one: &Value, other: &Value) -> bool {
+    let (one, other) = (&one["sink"], &other["sink"]);
+    let other_hosts = other["hosts"].as_array().map_or_default(Vec::as_slice);
+    match one["hosts"].as_array() {
+        Some(hosts) => hosts.len() == other_hosts.len() && hosts.iter().all(|host| other_hosts.contains(host)),
+        None => ["host", "port"].iter().all(|key| one[key] == other[key]),
+    }
+}
+
 pub fn ignores_binlog(document: &Value) -> bool {
     document["source"]["binlog"] == false
 }

@@ -3,8 +3,6 @@
 //! Produced by the flows and forwarded by the task actors. Times are either durations or microseconds by the source's clock. This
 //! module contains no decision logic.
 
-use std::collections::BTreeSet;
-
 use itertools::Itertools;
 use peer_schema::table::{TableKind, TableSchema};
 use serde::{Deserialize, Serialize};
@@ -122,9 +120,6 @@ pub struct SinkStatus {
     /// What an operator must know about the job's servers, most urgent first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Diagnostic>,
-    /// The UUIDs of the target's standbys on which this sink has seen replication filters. They leave the peer in its claim.
-    #[serde(skip)]
-    pub filtered_servers: BTreeSet<String>,
     /// `host:port` of the server that the sink has chosen from `hosts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,

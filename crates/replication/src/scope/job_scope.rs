@@ -108,11 +108,6 @@ impl JobScope {
         requests.map(|(_, version)| *version).max().unwrap_or(0)
     }
 
-    /// Returns the job version of the last request for all tables; 0 if there was none.
-    pub fn full_resync_version(&self) -> u64 {
-        self.resyncs.get(ALL_TABLES).copied().unwrap_or_default()
-    }
-
     /// Whether a resync that covers `schema.table` was requested after this job version.
     pub fn has_resync_after(&self, table: &str, version: u64) -> bool {
         self.resyncs.get(table).max(self.resyncs.get(ALL_TABLES)) > Some(&version)

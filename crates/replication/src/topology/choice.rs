@@ -1,6 +1,7 @@
 //! Chooses the server that a job reads or writes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use itertools::Itertools;
 
@@ -13,38 +14,41 @@ use crate::topology::refusal;
 pub enum Purpose {
     Read,
     /// Any change of the server: rows, the meta schema, accounts or `read_only`.
-    Write {
-        job: JobName,
-        meta_schema: String,
-        last: Option<LastFence>,
-    },
+    Write(WritingJob),
 }
 
-/// The job's last fence, as the job table records it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WritingJob {
+    pub job: JobName,
+    pub meta_schema: String,
+    /// The last fences of this job, and of the others that name the same servers.
+    pub last: BTreeMap<JobName, LastFence>,
+    /// Whether the job's sink is starting. It has not watched the site, which may have failed over in the meantime.
+    pub is_starting: bool,
+}
+
+/// A job's last fence, as the job table records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastFence {
     pub server_uuid: String,
     pub incarnation: Incarnation,
     pub epoch: Epoch,
-    /// The UUIDs of the servers that may lack rows because of replication filters. Empty while a resync is waiting to begin.
-    pub filtered: Vec<String>,
+}
+
+impl WritingJob {
+    pub fn new(job: &JobName, meta_schema: &str) -> Self {
+        Self {
+            job: job.clone(),
+            meta_schema: meta_schema.to_owned(),
+            last: BTreeMap::new(),
+            is_starting: false,
+        }
+    }
 }
 
 impl Purpose {
     pub fn write(job: &JobName, meta_schema: &str) -> Self {
-        Self::Write {
-            job: job.clone(),
-            meta_schema: meta_schema.to_owned(),
-            last: None,
-        }
-    }
-
-    /// See [`LastFence::filtered`].
-    pub fn filtered(&self) -> &[String] {
-        match self {
-            Self::Write { last: Some(last), .. } => &last.filtered,
-            Self::Write { last: None, .. } | Self::Read => &[],
-        }
+        Self::Write(WritingJob::new(job, meta_schema))
     }
 }
 
@@ -58,7 +62,7 @@ pub fn choose<'a>(site: &'a SiteProbes, purpose: &Purpose) -> Result<&'a ServerP
     }
     match purpose {
         Purpose::Read => choose_source(site),
-        Purpose::Write { job, meta_schema, last } => choose_target(site, job, meta_schema, last.as_ref()),
+        Purpose::Write(writer) => choose_target(site, writer),
     }
 }
 
@@ -73,6 +77,10 @@ fn choose_source(site: &SiteProbes) -> Result<&ServerProbe, Diagnostic> {
     }
     if site.is_list && best.omits_replicated {
         return Err(refusal::omits_replicated(best));
+    }
+    // It logs an empty transaction for each one that it drops, so the job would not ask the primary for that again.
+    if site.is_list && site.is_filtered(best) && !takes_writes(site, best) && !site.silent.is_empty() {
+        return Err(refusal::filtered_source(best, site));
     }
     match &site.refusal {
         // That server may be the primary, whose writes the job would miss while it looks up to date.
@@ -92,12 +100,14 @@ fn takes_writes(site: &SiteProbes, server: &ServerProbe) -> bool {
     }
 }
 
-/// Prefers the server that takes writes, and in a read-only site the one that the others replicate from.
-fn source_rank(site: &SiteProbes, server: &ServerProbe) -> (bool, bool) {
+/// Prefers the server that takes writes, and in a read-only site the one that the others replicate from, or else one
+/// without filters.
+fn source_rank(site: &SiteProbes, server: &ServerProbe) -> (bool, bool, bool) {
     let is_followed = site.answered.iter().any(|other| other.follows(server));
     (
         takes_writes(site, server),
         is_followed && server.role() == ServerRole::Standalone,
+        !site.is_filtered(server),
     )
 }
 
@@ -123,12 +133,10 @@ pub fn is_successor(chosen: &ServerProbe, recorded: Option<&ServerProbe>) -> boo
         || has_stand_in && chosen.role() == ServerRole::Standalone
 }
 
-fn choose_target<'a>(
-    site: &'a SiteProbes,
-    job: &JobName,
-    meta_schema: &str,
-    last: Option<&LastFence>,
-) -> Result<&'a ServerProbe, Diagnostic> {
+fn choose_target<'a>(site: &'a SiteProbes, writer: &WritingJob) -> Result<&'a ServerProbe, Diagnostic> {
+    let WritingJob {
+        job, meta_schema, last, ..
+    } = writer;
     // A server without the job's current row, such as one that is being rebuilt, cannot have taken over from one that has it, unless
     // that one follows it.
     let incarnation = |server: &ServerProbe| server.fences.get(job).map(|fence| fence.incarnation);
@@ -142,7 +150,7 @@ fn choose_target<'a>(
         .iter()
         .filter(|server| is_head(site, server, job) && has_progress(server))
         .unique_by(|server| &server.server_uuid);
-    let (former, mut heads): (Vec<_>, Vec<_>) = heads.partition(|server| is_former_primary(site, server, job, last));
+    let (former, mut heads): (Vec<_>, Vec<_>) = heads.partition(|server| is_former_primary(site, server, last));
     heads.sort_by_key(|server| {
         let fence = server.own_fence(job);
         // On Galera, `read_only` is set per node, and so says nothing about which node to use.
@@ -160,32 +168,40 @@ fn choose_target<'a>(
             None => refusal::no_target(site, job, meta_schema),
         });
     };
-    let is_rival = |other: &&&ServerProbe| {
-        let newest = other.own_fence(job).or(best.fences.get(job));
-        // The primary of a standby site is always read-only, so that does not show which server it is.
-        let is_standby = other.mode == WriteMode::ReadOnly && newest.is_some_and(|fence| fence.is_standby);
-        // A failback job begins in a read-only site, where a former primary may have been left behind.
-        let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
-        let is_tied = other.mode == best.mode && !(latest.is_none() && is_behind && !best.accepts_writes());
-        !best.is_galera_peer_of(other) && (is_tied || other.role() == ServerRole::Primary || is_standby)
-    };
-    if let Some(rival) = others.iter().find(is_rival) {
+    if let Some(rival) = others.iter().find(|other| is_rival(other, best, writer)) {
         return Err(refusal::two_targets(best, rival));
     }
-    let was_writable = best.own_fence(job).is_some_and(|fence| !fence.is_standby);
-    if let Some(reason) = site.refusal.as_ref().filter(|_| was_writable && !takes_writes(site, best)) {
-        return Err(refusal::unasked(best, reason));
+    if let Some(reason) = &site.refusal {
+        if best.own_fence(job).is_some_and(|fence| !fence.is_standby) && !takes_writes(site, best) {
+            return Err(refusal::unasked(best, reason));
+        }
+        let is_confirmed = best.membership != GroupMembership::None || site.answered.iter().any(|other| other.follows(best));
+        if writer.is_starting && best.fences.contains_key(job) && !is_confirmed {
+            return Err(refusal::unconfirmed(best, reason));
+        }
     }
     let is_new = best.fences.contains_key(job) && best.own_fence(job).is_none();
-    let shows_filters = is_new && best.has_filters() && best.has_started_channel() == Some(false);
-    if shows_filters || last.is_some_and(|last| last.filtered.contains(&best.server_uuid)) {
-        return Err(refusal::filtered(best, job));
-    }
     // The relay log may hold commits of the job, which the job would otherwise apply a second time.
     if is_new && best.channels.iter().any(|channel| channel.has_backlog) {
         return Err(refusal::backlog(best));
     }
     Ok(best)
+}
+
+/// Whether `other` could be the primary too, although it ranks below `best`.
+fn is_rival(other: &ServerProbe, best: &ServerProbe, writer: &WritingJob) -> bool {
+    let newest = other.own_fence(&writer.job).or(best.fences.get(&writer.job));
+    // A job that was stopped when the site became a standby has not recorded that itself.
+    let witnesses = best.fences.values().filter(|_| writer.is_starting);
+    // The primary of a standby site is always read-only, so that does not show which server it is.
+    let is_standby = other.mode == WriteMode::ReadOnly && newest.into_iter().chain(witnesses).any(|fence| fence.is_standby);
+    // A former primary may return writable without anyone's decision.
+    let may_be_former = writer.is_starting && best.membership == GroupMembership::None && best.own_fence(&writer.job).is_some();
+    // A failback job begins in a read-only site, where a former primary may have been left behind.
+    let has_begun = [best, other].iter().any(|server| server.fences.contains_key(&writer.job));
+    let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
+    let is_tied = other.mode == best.mode && (has_begun || !is_behind || best.accepts_writes());
+    !best.is_galera_peer_of(other) && (is_tied || other.role() == ServerRole::Primary || is_standby || may_be_former)
 }
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.
@@ -209,14 +225,14 @@ fn is_head(site: &SiteProbes, server: &ServerProbe, job: &JobName) -> bool {
 }
 
 /// Whether any job has written to this server, and later to another one from which this server has not replicated.
-pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, job: &JobName, last: Option<&LastFence>) -> bool {
+pub(super) fn is_former_primary(site: &SiteProbes, server: &ServerProbe, last: &BTreeMap<JobName, LastFence>) -> bool {
     let has_moved_on = |name: &JobName| {
         let Some(own) = server.own_fence(name) else { return false };
         let mut recorded = site.answered.iter().filter_map(|other| other.fences.get(name));
         let own_age = (own.incarnation, own.epoch);
-        let last = last.filter(|_| name == job);
+        let is_later = |last: &LastFence| last.server_uuid != own.server_uuid && (last.incarnation, last.epoch) >= own_age;
         recorded.any(|fence| fence.server_uuid != own.server_uuid && (fence.incarnation, fence.epoch) > own_age)
-            || last.is_some_and(|last| last.server_uuid != own.server_uuid && (last.incarnation, last.epoch) >= own_age)
+            || last.get(name).is_some_and(is_later)
     };
     server.membership == GroupMembership::None && server.fences.keys().any(has_moved_on)
 }

@@ -11,7 +11,7 @@ mod refusal;
 mod tests;
 mod warning;
 
-pub use choice::{LastFence, Purpose, choose, is_successor, is_superseded};
+pub use choice::{LastFence, Purpose, WritingJob, choose, is_successor, is_superseded};
 pub use fence_flags::{FenceFlag, FlagObserver};
 pub use probe::{Channel, FenceServer, GroupMember, GroupMembership, ServerProbe, ServerRole, SiteProbes, WriteMode};
-pub use warning::{is_urgent, lost_commits, source_warning, standby_flaw, target_warnings};
+pub use warning::{inherited_rows, is_urgent, lost_commits, source_warning, standby_flaw, target_warnings};

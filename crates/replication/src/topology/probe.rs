@@ -143,19 +143,10 @@ pub struct SiteProbes {
 }
 
 impl SiteProbes {
-    /// Returns the UUIDs of the servers that have replication filters, or follow one that has. `primary` may have any.
-    pub fn filtering(&self, primary: &ServerProbe) -> Vec<String> {
-        let standbys = || {
-            self.answered
-                .iter()
-                .filter(|server| server.server_uuid != primary.server_uuid)
-        };
-        let is_filtering =
-            |server: &&ServerProbe| server.has_filters() || standbys().any(|relay| relay.has_filters() && server.follows(relay));
-        standbys()
-            .filter(is_filtering)
-            .map(|server| server.server_uuid.clone())
-            .collect()
+    /// Whether a server has replication filters, or follows a read-only one that has.
+    pub(super) fn is_filtered(&self, server: &ServerProbe) -> bool {
+        let is_filtering_relay = |relay: &ServerProbe| server.follows(relay) && relay.has_filters() && !relay.accepts_writes();
+        server.has_filters() || self.answered.iter().any(is_filtering_relay)
     }
 }
 
@@ -310,6 +301,11 @@ impl ServerProbe {
     /// Whether it may lack rows of its primary. The members of a group or cluster receive those without a channel.
     pub(super) fn has_filters(&self) -> bool {
         self.membership == GroupMembership::None && self.channels.iter().any(|channel| channel.has_filters)
+    }
+
+    /// Whether the job's rows came here by asynchronous replication. Their position does not show that a filter has dropped none.
+    pub fn has_inherited(&self, job: &JobName) -> bool {
+        self.membership == GroupMembership::None && self.fences.contains_key(job) && self.own_fence(job).is_none()
     }
 
     /// Returns the job's row if, as far as this server knows, the job last took its fence here.

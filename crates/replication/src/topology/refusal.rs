@@ -157,19 +157,20 @@ pub(super) fn former_primary(server: &ServerProbe, meta_schema: &str) -> Diagnos
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 
-pub(super) fn filtered(server: &ServerProbe, job: &JobName) -> Diagnostic {
+pub(super) fn unconfirmed(best: &ServerProbe, reason: &Diagnostic) -> Diagnostic {
+    let address = Redactable::from(&best.address);
+    let sentence = redactable!("another server may have taken over from {}: {}", address, &reason.found);
+    Diagnostic::stating(ErrorCode::SeveralPrimaries, "hosts", sentence, reason.fix.clone())
+}
+
+pub(super) fn filtered_source(server: &ServerProbe, site: &SiteProbes) -> Diagnostic {
+    let silent = site.silent.join(", ");
     let sentence = format!(
-        "{} had replication filters as a replica, and so may lack rows",
+        "{} may lack rows because of replication filters, and the job cannot ask {silent}",
         server.address
     );
-    // The job continues once the channel is gone, so the request must be stored by then.
-    let reset = if server.has_filters() {
-        "run RESET REPLICA ALL on it, and "
-    } else {
-        ""
-    };
-    let note = format!("Then {reset}rebuild the replicas that already have those rows.");
-    let fix = Action::job_command("resync", &[]).for_job(job).note(note);
+    let fix = site.refusal.as_ref().map(|reason| reason.fix.clone());
+    let fix = fix.unwrap_or_else(|| format!("bring back {silent}, or promote a replica").into());
     of_server(ErrorCode::NoPrimary, server, sentence, fix)
 }
 

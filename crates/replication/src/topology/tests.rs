@@ -123,6 +123,27 @@ fn write(site: impl Into<SiteProbes>) -> Result<u32, ErrorCode> {
     chosen(&site.into(), &Purpose::write(&job(), "peer_meta"))
 }
 
+/// The job `name`, in a cluster where `job()` last took its fence on this server.
+fn knowing(name: &JobName, server: u32, epoch: u64) -> WritingJob {
+    let last = LastFence {
+        server_uuid: format!("uuid{server}"),
+        incarnation: Incarnation(2),
+        epoch: Epoch(epoch),
+    };
+    WritingJob {
+        last: [(job(), last)].into(),
+        ..WritingJob::new(name, "peer_meta")
+    }
+}
+
+fn start(site: &SiteProbes) -> Result<u32, ErrorCode> {
+    let writer = WritingJob {
+        is_starting: true,
+        ..WritingJob::new(&job(), "peer_meta")
+    };
+    chosen(site, &Purpose::Write(writer))
+}
+
 const ONLINE: [&str; 3] = ["ONLINE"; 3];
 
 #[test]
@@ -299,23 +320,14 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
     let primary = executed(fenced(server(2, ReadOnly), 2, 5, true), 7);
     let site = list([former.clone(), primary.clone()]);
     assert_eq!(write(site.clone()), Ok(2));
-    let warnings = target_warnings(&primary, &site, &job(), "peer_meta", &[]);
+    let warnings = target_warnings(&primary, &site, &job(), "peer_meta");
     assert!(warnings[0].found.contains("db1 has transactions that db2 lacks") && warnings[0].found.ends_with(":8-9"));
     assert_eq!(
         write(list([former.clone(), fenced(replica(3, ReadOnly, 2), 2, 5, true)])),
         Err(NoPrimary)
     );
 
-    let after = |server: u32, epoch| Purpose::Write {
-        job: job(),
-        meta_schema: "peer_meta".into(),
-        last: Some(LastFence {
-            server_uuid: format!("uuid{server}"),
-            incarnation: Incarnation(2),
-            epoch: Epoch(epoch),
-            filtered: Vec::new(),
-        }),
-    };
+    let after = |server, epoch| Purpose::Write(knowing(&job(), server, epoch));
     let alone = former.into();
     assert_eq!(chosen(&alone, &after(2, 5)), Err(NoPrimary));
     assert_eq!((chosen(&alone, &after(1, 5)), chosen(&alone, &after(2, 3))), (Ok(1), Ok(1)));
@@ -325,6 +337,41 @@ fn former_primary_is_not_written_even_if_it_returns_writable() {
 fn new_job_learns_from_another_that_a_server_is_a_former_primary() {
     let site = list([fenced(server(1, Open), 1, 4, true), fenced(server(2, ReadOnly), 2, 5, true)]);
     assert_eq!(chosen(&site, &Purpose::write(&JobName("new".into()), "m")), Ok(2));
+    let writer = knowing(&JobName("new".into()), 2, 5);
+    assert_eq!(
+        chosen(&site.answered[0].clone().into(), &Purpose::Write(writer)),
+        Err(NoPrimary)
+    );
+}
+
+#[test]
+fn starting_job_does_not_return_to_its_server_while_another_is_detached() {
+    for mode in [ReadOnly, SuperReadOnly] {
+        let site = list([fenced(server(1, Open), 1, 4, false), fenced(server(2, mode), 1, 4, false)]);
+        assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
+    }
+    let mut switched = list([fenced(server(1, ReadOnly), 1, 4, false), fenced(server(2, Open), 1, 4, false)]);
+    assert_eq!(start(&switched), Ok(2));
+    let standby = fenced(server(1, ReadOnly), 1, 7, true).fences[&job()].clone();
+    switched.answered[1].fences.insert(JobName("other".into()), standby);
+    assert_eq!(start(&switched), Err(SeveralPrimaries));
+}
+
+#[test]
+fn starting_job_needs_a_witness_while_a_server_refuses_the_login() {
+    let refusing = |site| SiteProbes {
+        refusal: Some(Diagnostic::stating(NoPrimary, "db3", "denied", "create the account")),
+        ..site
+    };
+    let own = |server| fenced(server, 1, 4, false);
+    let alone = refusing(list([own(server(1, Open))]));
+    assert_eq!((start(&alone), write(alone)), (Err(SeveralPrimaries), Ok(1)));
+    assert_eq!(
+        start(&refusing(list([own(server(1, Open)), own(replica(2, ReadOnly, 1))]))),
+        Ok(1)
+    );
+    assert_eq!(start(&refusing(list([own(member(1, Open, &ONLINE))]))), Ok(1));
+    assert_eq!(start(&refusing(list([server(1, Open)]))), Ok(1));
 }
 
 #[test]
@@ -369,7 +416,7 @@ fn listed_mariadb_source_must_log_what_it_replicates() {
 #[test]
 fn only_a_read_only_unfiltered_running_replica_is_a_fit_standby() {
     let listed = [replica(3, ReadOnly, 1), server(4, ReadOnly)];
-    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &listed, &[]);
+    let flaw = |standby: &ServerProbe| standby_flaw(standby, &server(1, Open), &listed);
     for fit in [
         replica(2, ReadOnly, 1),
         replica(2, ReadOnly, 3),
@@ -413,7 +460,7 @@ fn account_without_the_grant_keeps_its_only_server_and_is_told() {
         (write(server.clone()), write(list([server.clone()]))),
         (Ok(1), Err(NoPrimary))
     );
-    let warnings = target_warnings(&server, &SiteProbes::default(), &job(), "peer_meta", &[]);
+    let warnings = target_warnings(&server, &SiteProbes::default(), &job(), "peer_meta");
     assert_eq!(warnings[0].code, ErrorCode::RoleUnknown);
     assert_eq!(write(denied(member(2, SuperReadOnly, &[]))), Err(NoPrimary));
     assert_eq!(read(denied(member(2, SuperReadOnly, &[]))), Ok(2));
@@ -427,7 +474,6 @@ fn writable_standby_is_reported() {
             &SiteProbes::default(),
             &job(),
             "m",
-            &[],
         );
         warnings.iter().map(|warning| warning.code).collect::<Vec<_>>()
     };
@@ -436,34 +482,30 @@ fn writable_standby_is_reported() {
 }
 
 #[test]
-fn server_that_has_filtered_never_takes_over() {
-    let primary = fenced(server(1, Open), 1, 1, false);
-    let filtering = with_channel(server(2, ReadOnly), 1, |channel| channel.has_filters = true);
-    let site = list([primary.clone(), filtering, replica(3, ReadOnly, 2), replica(4, ReadOnly, 1)]);
-    assert_eq!(site.filtering(&primary), ["uuid2", "uuid3"]);
-
-    let purpose = Purpose::Write {
-        job: job(),
-        meta_schema: "m".into(),
-        last: Some(LastFence {
-            server_uuid: "uuid1".into(),
-            incarnation: Incarnation(2),
-            epoch: Epoch(1),
-            filtered: vec!["uuid2".into()],
-        }),
+fn filtered_replica_is_not_read_instead_of_another_server() {
+    let filtering = |mode| executed(with_channel(server(2, mode), 1, |channel| channel.has_filters = true), 9);
+    let without_primary = |site| SiteProbes {
+        silent: vec!["db1".into()],
+        ..site
     };
-    let site = list([primary.clone(), replica(2, ReadOnly, 1)]);
-    assert_eq!(chosen(&site, &purpose), Ok(1));
-    let warnings = target_warnings(&primary, &site, &job(), "m", purpose.filtered());
-    assert!(warnings[0].found.contains("had replication filters"));
-    assert_eq!(chosen(&list([server(2, Open)]), &purpose), Err(NoPrimary));
+    let relayed = executed(replica(3, ReadOnly, 2), 9);
+    assert_eq!(
+        read(without_primary(list([filtering(ReadOnly), relayed.clone()]))),
+        Err(NoPrimary)
+    );
+    assert_eq!(
+        read(without_primary(list([filtering(ReadOnly), relayed, replica(4, ReadOnly, 1)]))),
+        Ok(4)
+    );
+    assert_eq!((read(filtering(ReadOnly)), read(list([filtering(ReadOnly)]))), (Ok(2), Ok(2)));
+}
 
-    let mut unrecorded = fenced(with_channel(server(2, Open), 1, stopped), 1, 1, false);
-    unrecorded.channels[0].has_filters = true;
-    assert_eq!(write(unrecorded), Err(NoPrimary));
-
-    let fed_from_elsewhere = with_channel(member(2, SuperReadOnly, &ONLINE), 9, |channel| channel.has_filters = true);
-    assert!(list([fed_from_elsewhere]).filtering(&member(1, Open, &ONLINE)).is_empty());
+#[test]
+fn rows_are_inherited_only_through_a_channel() {
+    let has_inherited = |server, on| fenced(server, on, 1, false).has_inherited(&job());
+    assert!(has_inherited(server(2, Open), 1) && !has_inherited(server(2, Open), 2));
+    assert!(!has_inherited(member(1, Open, &ONLINE), 2) && !has_inherited(galera(1, true), 2));
+    assert!(!server(1, Open).has_inherited(&job()));
 }
 
 #[test]

@@ -1,7 +1,11 @@
 //! What an operator must know about a site although the job keeps running.
 
+use std::collections::BTreeMap;
+
+use crate::diagnostic::redactable::Redactable;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode, Side};
 use crate::ids::{JobName, Seq};
+use crate::redactable;
 use crate::stream::TransactionSet;
 use crate::topology::choice::is_former_primary;
 use crate::topology::probe::{Channel, ServerProbe, ServerRole, SiteProbes};
@@ -9,19 +13,16 @@ use crate::topology::refusal::{amend_fence, of_server};
 
 const REBUILD: &str = "rebuild the former primary from a backup of the new one before it becomes a replica";
 
-/// Whether a warning is about the servers as they are now, and not about what a later failover could do.
+/// Whether a warning calls for an operator now. The others are about a later failover, or end by themselves.
 pub fn is_urgent(code: ErrorCode) -> bool {
-    !matches!(code, ErrorCode::RoleUnknown | ErrorCode::UnfitStandby)
+    !matches!(
+        code,
+        ErrorCode::RoleUnknown | ErrorCode::UnfitStandby | ErrorCode::RowsInherited
+    )
 }
 
 /// Returns the warnings about the server that a job writes to, most urgent first. `site` is empty if the job names one server.
-pub fn target_warnings(
-    current: &ServerProbe,
-    site: &SiteProbes,
-    job: &JobName,
-    meta_schema: &str,
-    filtered: &[String],
-) -> Vec<Diagnostic> {
+pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, meta_schema: &str) -> Vec<Diagnostic> {
     let mut warnings = Vec::new();
     if current.accepts_writes() && current.fences.get(job).is_some_and(|fence| fence.is_standby) {
         let sentence = format!(
@@ -41,14 +42,14 @@ pub fn target_warnings(
     let former = site
         .answered
         .iter()
-        .filter(|server| is_former_primary(site, server, job, None));
+        .filter(|server| is_former_primary(site, server, &BTreeMap::new()));
     warnings.extend(former.filter_map(|server| stranded(server, primary?)));
     let unfit = |address: &str, finding: &str, fix: Action| {
         let sentence = format!("the standby {address} could not take over: {finding}");
         Diagnostic::stating(ErrorCode::UnfitStandby, format!("database {address}"), sentence, fix).with_server(address)
     };
     warnings.extend(site.answered.iter().filter_map(|standby| {
-        let (finding, fix) = standby_flaw(standby, current, &site.answered, filtered)?;
+        let (finding, fix) = standby_flaw(standby, current, &site.answered)?;
         Some(unfit(&standby.address, finding, fix.into()))
     }));
     let silent = site.silent.iter().filter(|address| **address != current.address);
@@ -62,7 +63,6 @@ pub fn standby_flaw(
     standby: &ServerProbe,
     primary: &ServerProbe,
     listed: &[ServerProbe],
-    filtered: &[String],
 ) -> Option<(&'static str, &'static str)> {
     let is_running = |channel: &Channel| channel.is_connected && channel.is_applying;
     let is_relay = |relay: &ServerProbe| standby.follows(relay) && relay.is_fed_by(primary);
@@ -86,11 +86,7 @@ pub fn standby_flaw(
         ServerRole::Unknown => ("the job's account may not ask for its role", "repair its replication"),
         ServerRole::Replica if standby.has_filters() => (
             "it has replication filters, and so may lack rows",
-            "rebuild it without filters and with a new server_uuid (server_id on MariaDB), or remove it from `hosts`",
-        ),
-        ServerRole::Replica if filtered.contains(&standby.server_uuid) => (
-            "it had replication filters, and so may lack rows",
-            "rebuild it if you have not, and give it a new server_uuid (server_id on MariaDB)",
+            "rebuild it without filters, or remove it from `hosts`",
         ),
         ServerRole::Replica if !standby.channels.iter().any(is_running) => {
             ("its replication is not running", "repair its replication")
@@ -130,6 +126,18 @@ pub fn lost_commits(former_uuid: &str, former: (Seq, &TransactionSet), primary: 
     }
     let fix = Action::manual(REBUILD).then(Action::job_command("restart", &[]));
     Some(Diagnostic::stating(ErrorCode::FormerPrimary, "target", sentence, fix))
+}
+
+/// Says that the target has yet to be compared after its failover. `failure` is why the last attempt did not finish.
+pub fn inherited_rows(failure: Option<&Redactable>) -> Diagnostic {
+    let sentence = "the target has failed over to a former replica, whose rows have not been found equal to the source's yet";
+    let Some(failure) = failure else {
+        let fix = Action::nothing("The job is comparing them, and keeps replicating meanwhile.");
+        return Diagnostic::stating(ErrorCode::RowsInherited, "target", sentence, fix);
+    };
+    let sentence = redactable!("{sentence}: {}", failure);
+    let fix = Action::job_command("verify", &[]).note("The job also tries again by itself.");
+    Diagnostic::stating(ErrorCode::RowsInherited, "target", sentence, fix)
 }
 
 /// Returns a warning about the server that a job reads.

@@ -37,6 +37,16 @@ impl Verdict {
 }
 
 impl VerifyReport {
+    /// Whether every table that can be compared was compared whole, and has no difference.
+    pub fn has_found_all_equal(&self) -> bool {
+        self.is_full_pass()
+            && Verdict::of_report(self) != Verdict::Different
+            && self
+                .tables
+                .iter()
+                .all(|table| table.is_complete() || table.left_out.is_some())
+    }
+
     pub fn tables_with(&self, verdict: Verdict) -> impl Iterator<Item = &TableResult> {
         self.tables
             .iter()

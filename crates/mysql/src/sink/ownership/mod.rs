@@ -5,6 +5,7 @@ pub(crate) mod fence;
 pub(crate) mod fence_row;
 pub(crate) mod fence_server;
 pub(crate) mod heartbeats;
+pub(crate) mod inherited_rows;
 pub(crate) mod meta;
 pub(crate) mod notices;
 pub(crate) mod progress_commit;

@@ -28,7 +28,7 @@ use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::notices::Notice;
-use crate::sink::ownership::{conflict_store, fence_row, fence_server, progress_store, upgrade};
+use crate::sink::ownership::{conflict_store, fence_row, fence_server, inherited_rows, progress_store, upgrade};
 use crate::sink::session_pool::SessionPool;
 use crate::topology::ServerSet;
 
@@ -181,6 +181,17 @@ impl Ownership {
         Ok(is_stored)
     }
 
+    /// Records that the rows which the target inherited in the epoch `at` have been found equal to the source's.
+    pub async fn confirm_inherited(&self, job: &JobId, at: Epoch) -> Result<(), Error> {
+        let Some(mut session) = self.open(job).await? else {
+            return Ok(());
+        };
+        fence::prepare_control(&mut session).await?;
+        inherited_rows::delete(&mut session, &self.meta, &job.name, at).await?;
+        session.close().await;
+        Ok(())
+    }
+
     /// Evicts the owner of the requesting job, and stores `owner_name` in its place.
     async fn evict(
         &self,
@@ -238,6 +249,7 @@ impl Ownership {
         session.execute(self.meta.purge_statement(job)).await?;
         Notice::purge(session, &self.meta, job).await?;
         fence_server::purge(session, &self.meta, job).await?;
+        inherited_rows::delete(session, &self.meta, &job.name, Epoch(u64::MAX)).await?;
         object_store::purge(session, self.meta.schema(), job).await?;
         session.execute("COMMIT").await.map(drop)
     }

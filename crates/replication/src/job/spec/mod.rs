@@ -238,6 +238,16 @@ impl JobSpec {
         self.sink.as_mysql().is_some_and(|sink| sink.has_loop_guard)
     }
 
+    /// Whether a difference between the source and a MySQL target is always damage, and never something that the job allows.
+    pub fn promises_equality(&self) -> bool {
+        let is_strict =
+            |sink: &MysqlSink| matches!(sink.on_conflict, OnConflict::Pause | OnConflict::SourceWins) && !sink.on_ddl.skips_any();
+        self.sink
+            .as_mysql()
+            .is_some_and(|sink| is_strict(sink) && !sink.has_loop_guard)
+            && !matches!(self.source.start, StartPoint::Now | StartPoint::SnapshotOnly)
+    }
+
     /// Whether the job has `objects = true`.
     pub fn keeps_objects(&self) -> bool {
         self.sink.as_mysql().is_some_and(|sink| sink.objects)
