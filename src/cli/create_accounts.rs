@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
 use peer_mysql::connector::Connector;
-use peer_mysql::login::issued_certificate;
+use peer_mysql::login::{issued_certificate, server_public_key};
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
@@ -195,7 +195,7 @@ impl<'a> NewAccount<'a> {
             if !is_verified(&server.database, &trust, is_bound(&server.database)).await? {
                 return Err(refuse(
                     &format!(
-                        "{} was not verified by a certificate of the secret `{secret}`, so that password was not sent",
+                        "{} was not verified by a certificate or key of the secret `{secret}`, so that password was not sent",
                         server.probe.address
                     ),
                     &format!("if the server's certificate was replaced, run `peer secret trust {secret}`"),
@@ -335,6 +335,10 @@ impl<'a> NewAccount<'a> {
 /// Whether a server passes the checks of an existing secret. The certificate of a server that the secret is about to gain is one that
 /// the administrator has just accepted.
 async fn is_verified(server: &DatabaseSpec, trust: &ServerTrust, is_bound: bool) -> Result<bool, CommandError> {
+    if trust.has_only_keys() && is_bound {
+        let key = server_public_key(&server.host, server.port).await;
+        return Ok(key.is_some_and(|key| trust.public_keys.contains(&key)));
+    }
     let shown = &server.tls_certificate;
     if let Some(ca) = &trust.ca {
         let issued = issued_certificate(&server.host, server.port, Some(ca)).await;

@@ -62,6 +62,24 @@ impl KnownServers {
         Err(self.impersonation(address, shown, remembered, &repair))
     }
 
+    /// Fails if this file knows a server that now presents a certificate for the first time.
+    pub(super) fn require_unknown(&self, address: &str) -> Result<(), CommandError> {
+        let own = self.entries(address)?;
+        if own.is_empty() {
+            return Ok(());
+        }
+        Err(CommandError::failed(Diagnostic::new(
+            ErrorCode::ServerIdentity,
+            format!("certificate of {address}"),
+            format!("a certificate, although the server is known only by its {}", self.kind),
+            "",
+            format!(
+                "someone may be impersonating the server, so no password was sent. If it has TLS now, delete its lines from {}",
+                self.file.display()
+            ),
+        )))
+    }
+
     /// Returns the number and the value of each line for this address.
     fn entries(&self, address: &str) -> Result<Vec<(usize, String)>, CommandError> {
         let text = match TextReader::SETTINGS.read(&self.file) {

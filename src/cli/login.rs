@@ -59,6 +59,9 @@ pub(super) async fn log_in(connector: &Connector, url: &DatabaseUrl, side: &str)
                     .map_err(|error| CommandError::failed(error.diagnostic()))?,
             };
             let is_new = known.check(&url.address(), shown.as_deref())?;
+            if is_new && shown.is_some() {
+                KnownServers::keys().require_unknown(&url.address())?;
+            }
             if let Some(given) = url.certificate.as_ref().filter(|given| Some(*given) != shown.as_ref()) {
                 let repair = "correct `certificate` in the job file";
                 return Err(known.impersonation(&url.address(), shown.as_deref(), &format!("sha256:{given}"), repair));

@@ -193,7 +193,7 @@ impl Promotion<'_> {
                 .add("Note: the target has no binary log in row format, so the old source could not follow it afterwards.");
         }
         if self.command.check {
-            require_compared(&state, self.spec)?;
+            require_compared(&state, &self.spec.name)?;
         }
         Ok(self.completeness(&position, &state))
     }

@@ -316,15 +316,11 @@ fn add_endpoints(store: &SecretStore, name: &str, endpoints: &[String]) -> Resul
     let secret = listed(store, name)?;
     let trust = &secret.trust;
     let mut pins = ServerTrust::default();
-    if trust.socket.is_some() || !trust.certificates.is_empty() || !trust.public_keys.is_empty() {
+    if trust.socket.is_some() || !trust.certificates.is_empty() || trust.has_only_keys() {
         for endpoint in endpoints.iter().filter(|endpoint| !secret.endpoints.contains(endpoint)) {
-            let endpoint = std::slice::from_ref(endpoint);
-            if trust.public_keys.is_empty() || trust.checks_certificate() {
-                pins.certificates.extend(more_pins(&secret, endpoint)?.certificates);
-            } else {
-                // A certificate would lock out the servers without TLS.
-                pins.public_keys.extend(more_pins(&secret, endpoint)?.public_keys);
-            }
+            let more = more_pins(&secret, std::slice::from_ref(endpoint))?;
+            pins.certificates.extend(more.certificates);
+            pins.public_keys.extend(more.public_keys);
         }
     }
     store.extend(name, endpoints, &pins).map_err(|error| refuse(name, &error))?;

@@ -37,7 +37,6 @@ impl TrustFlags {
     /// changing a password does not change who may receive it.
     pub(super) fn resolve(&self, name: &str, endpoints: &[String], before: &ListedSecret) -> Result<ServerTrust, CommandError> {
         let has_same_endpoints = before.endpoints == endpoints;
-        let has_known_endpoint = endpoints.iter().any(|endpoint| before.endpoints.contains(endpoint));
         let mut trust = ServerTrust::default();
         if let (Some(path), Some(user)) = (&self.socket, &self.socket_user) {
             if endpoints.len() > 1 {
@@ -64,14 +63,13 @@ impl TrustFlags {
             trust = before.trust.clone();
         } else if before.trust.ca.is_some() {
             trust.ca.clone_from(&before.trust.ca);
+        } else if before.trust.has_only_keys() && endpoints.iter().any(|endpoint| before.endpoints.contains(endpoint)) {
+            trust.public_keys.clone_from(&before.trust.public_keys);
+            terminal::eprint_line(&format!(
+                "The pinned RSA keys are kept. To change them, run `peer secret trust {name}`."
+            ));
         } else if before.trust.certificates.is_empty() {
             trust = fetch_pins(endpoints, name)?;
-            if trust.certificates.is_empty() && !before.trust.public_keys.is_empty() && has_known_endpoint {
-                trust.public_keys.clone_from(&before.trust.public_keys);
-                terminal::eprint_line(&format!(
-                    "The pinned RSA keys are kept. To change them, run `peer secret trust {name}`."
-                ));
-            }
         } else if has_same_endpoints {
             trust.certificates.clone_from(&before.trust.certificates);
             terminal::eprint_line("The pinned certificates are kept. To replace them, pass --certificate.");
@@ -163,7 +161,32 @@ pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<Ser
             "give the server a certificate from that CA",
         ));
     }
-    current_pins(secret, servers)
+    if !secret.trust.has_only_keys() {
+        return current_pins(secret, servers);
+    }
+    let (runtime, mut pins) = (command_runtime()?, ServerTrust::default());
+    for (server, (host, port)) in servers.iter().filter_map(|server| Some((server, host_and_port(server)?))) {
+        let digits = runtime.block_on(server_public_key(&host, port));
+        terminal::eprint_line(&describe_key(server, digits.as_deref()));
+        pins.public_keys.extend(digits);
+    }
+    if pins.public_keys.is_empty() {
+        let found = format!("no RSA key from {}, so nothing was changed", servers.join(", "));
+        return Err(refuse(&found, "run the command when the server is reachable"));
+    }
+    Ok(pins)
+}
+
+fn describe_key(endpoint: &str, digits: Option<&str>) -> String {
+    match digits {
+        Some(digits) => {
+            format!("{endpoint} presents the RSA key sha256:{digits}\n  compare it with what {PRINT_KEY_FINGERPRINT}")
+        }
+        None => format!(
+            "{endpoint} presents no RSA key: without TLS, an account may log in only while the server has its password cached \
+             (docs/operations/secrets.md)"
+        ),
+    }
 }
 
 /// Like `fetch_pins`, but fails if there is nothing to pin. A secret that needs TLS does not come to accept a server without it.
@@ -197,18 +220,11 @@ fn fetch_pins(endpoints: &[String], name: &str) -> Result<ServerTrust, CommandEr
                 "{endpoint} presents the certificate sha256:{digits}; the secret is used with no other server\n  to verify \
                  it, run `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` on the database's machine"
             ),
-            Ok(None) => match runtime.block_on(server_public_key(host, port)) {
-                Some(digits) => {
-                    public_keys.insert(digits.clone());
-                    format!(
-                        "{endpoint} has no TLS, and presents the RSA key sha256:{digits}\n  compare it with what {PRINT_KEY_FINGERPRINT}"
-                    )
-                }
-                None => format!(
-                    "{endpoint} has no TLS: an account can log in only while the server has its password cached \
-                    (docs/operations/secrets.md)"
-                ),
-            },
+            Ok(None) => {
+                let digits = runtime.block_on(server_public_key(host, port));
+                public_keys.extend(digits.clone());
+                format!("{endpoint} has no TLS\n{}", describe_key(endpoint, digits.as_deref()))
+            }
             Err(error) => {
                 let error = error.message().reveal().to_owned();
                 format!(

@@ -41,6 +41,7 @@ fn p21_job_waits_if_the_new_primary_refuses_its_login_or_is_read_only() {
     await_job(&drill, "shop", "problem", "another server may have taken over");
     sql(site.primary(), "ALTER USER peer_shop_target ACCOUNT UNLOCK");
     await_job(&drill, "shop", "problem", "could be the primary");
+    drill.assert_refused(NEW, &["promote", "shop", "--check"], "could be the primary");
     assert_eq!(executed(former), before);
 
     site.leave(former);

@@ -223,7 +223,13 @@ pub(crate) async fn answer(
         }
         let server = match server {
             Some(address) => connector.database(&spec.database(task).at(address)),
-            None => ServerSet::of_task(connector, &spec, task).choose().await?,
+            None => {
+                let is_promotion = matches!(order, ServerCommand::ReadProgress(_));
+                ServerSet::of_task(connector, &spec, task)
+                    .unwatched_if(is_promotion)
+                    .choose()
+                    .await?
+            }
         };
         cutover::run_command(&server, &spec, task, order, may_switch).await
     };

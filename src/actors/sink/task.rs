@@ -144,7 +144,7 @@ async fn run_as_owner<S: Sink>(
         };
         last = Some((epoch, seq));
         meter.conflicts(sink.conflicts());
-        meter.set_inherited(sink.inherited_at().filter(|_| args.spec.promises_equality()));
+        meter.set_inherited(sink.inherited_at());
         meter.acquired(epoch, sink.progress());
         info!(job = %args.request.job, epoch = epoch.0, seq = seq.0, "target acquired");
         send(

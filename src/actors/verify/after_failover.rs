@@ -26,18 +26,27 @@ const ROWS_PER_S: u64 = 50_000;
 /// Returns once the rows that the target inherited in the epoch `at` are equal or have a finding, or the job's sink has moved.
 pub(super) async fn run(peer: PeerHandle, job: JobId, at: Epoch) {
     let (mut unfinished, mut delay) = (None, RETRY_DELAY);
+    let set_failure = |failure| {
+        if let Some(feed) = peer.me().verify_feeds().get(&job) {
+            feed.set_inherited_failure(failure);
+        }
+    };
     while let Some(spec) = peer.record(&job.name).and_then(|record| record.job_spec()) {
+        if !spec.promises_equality() {
+            set_failure(Some(
+                "the job allows differences, and so does not compare them by itself".into(),
+            ));
+        }
         if !is_due(&peer, &job, &spec).await {
             sleep(POLL_INTERVAL).await;
             continue;
         }
+        set_failure(None);
         let Err(reason) = attempt(&peer, &job, &spec, at, &mut unfinished).await else {
             return;
         };
         warn!(%job, %reason, "the comparison after the target's failover will resume later");
-        if let Some(feed) = peer.me().verify_feeds().get(&job) {
-            feed.set_inherited_failure(Some(reason));
-        }
+        set_failure(Some(reason));
         sleep(delay).await;
         delay = RETRY_DELAY_MAX.min(delay * 2);
     }
@@ -45,7 +54,8 @@ pub(super) async fn run(peer: PeerHandle, job: JobId, at: Epoch) {
 
 /// A known difference must be repaired first.
 async fn is_due(peer: &PeerHandle, job: &JobId, spec: &JobSpec) -> bool {
-    findings::stored(peer, job).verdict() != Some(Verdict::Different)
+    spec.promises_equality()
+        && findings::stored(peer, job).verdict() != Some(Verdict::Different)
         && findings::has_copied(peer, job, &spec.scope()).await == Some(true)
 }
 
@@ -83,7 +93,7 @@ async fn attempt(
         return is_recorded.ok_or_else(|| "the job table cannot be written".into());
     }
     ended.map_err(|error| error.message())?;
-    if !report.has_found_all_equal() {
+    if !report.has_found_all_equal() && !report.tables.is_empty() {
         let failure = report.tables.iter().find_map(|table| table.failure.clone());
         return Err(failure.unwrap_or_else(|| "some rows kept changing".into()));
     }

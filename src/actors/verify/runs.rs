@@ -28,7 +28,7 @@ use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::{JobSpec, SinkStatus, Task};
+use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::topology::Purpose;
 use peer_replication::verify::{
@@ -636,7 +636,15 @@ async fn run(
     // `started_at` is `None` for a resumed comparison, because its first rows were read at an unknown time before the
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
-    let inherited_at = peer.me().verify_feeds().get(job).and_then(|feed| feed.inherited_at());
+    let mut inherited_at = peer.me().verify_feeds().get(job).and_then(|feed| feed.inherited_at());
+    // A table that is being copied is left out, although it may have inherited its first rows.
+    if inherited_at.is_some()
+        && !sink_status(&peer, &job.name)
+            .await
+            .is_some_and(|sink| sink.phase == SinkPhase::Streaming)
+    {
+        inherited_at = None;
+    }
     let order = report.borrow().order.clone();
     let is_repair = order.repair == Repair::Apply;
     let mut comparing = std::pin::pin!(async {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use itertools::Itertools;
 use peer_cluster::access::Role;
-use peer_cluster::cutover::promotion::{object_notes, omissions, require_applied_rules, source_hazard};
+use peer_cluster::cutover::promotion::{object_notes, omissions, require_applied_rules, require_compared, source_hazard};
 use peer_cluster::cutover::{Cutover, CutoverPhase, StandbyReport, promotion_refused, switch_refused};
 use peer_cluster::job_table::JobRecord;
 use peer_replication::cutover::failback::is_reversible;
@@ -386,6 +386,7 @@ async fn check(peer: &PeerHandle, record: &JobRecord, spec: &JobSpec, promotion:
                 Action::job_command("status", &[]),
             ));
         }
+        require_compared(&state, &job.name)?;
         if spec.keeps_objects() {
             let key = promotion.objects_key.as_ref().ok_or_else(|| no_stored_objects(&job.name))?;
             require_stored(&mut target, &job, key).await?;

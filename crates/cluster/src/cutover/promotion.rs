@@ -106,12 +106,13 @@ pub fn require_applied_rules(state: &StandbyState, spec: &JobSpec) -> Result<(),
 ///
 /// # Errors
 /// The target is a former replica whose rows have not been found equal to the source's.
-pub fn require_compared(state: &StandbyState, spec: &JobSpec) -> Result<(), Diagnostic> {
-    if !state.has_inherited_rows || !spec.promises_equality() {
+pub fn require_compared(state: &StandbyState, job: &JobName) -> Result<(), Diagnostic> {
+    if !state.has_inherited_rows {
         return Ok(());
     }
-    let fix = Action::job_command("verify", &[]).for_job(&spec.name);
-    let fix = fix.note("If the source is lost, the promotion works without --check.");
+    let fix = Action::manual("make sure that the job is running")
+        .then(Action::job_command("verify", &[]).for_job(job))
+        .note("If the source is lost, the promotion works without --check.");
     Err(Diagnostic {
         fix,
         ..inherited_rows(None)

@@ -26,6 +26,11 @@ impl ServerTrust {
         }
     }
 
+    /// Whether the secret is for servers without TLS, which a certificate would lock out.
+    pub fn has_only_keys(&self) -> bool {
+        !self.public_keys.is_empty() && !self.checks_certificate()
+    }
+
     pub fn checks_certificate(&self) -> bool {
         !self.certificates.is_empty() || self.ca.is_some()
     }

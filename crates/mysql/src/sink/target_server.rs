@@ -64,7 +64,7 @@ impl TargetServers {
             // If none answers, connecting to the first reports the reason.
             if !probes.answered.is_empty() || probes.refusal.is_some() {
                 let starting = Purpose::Write(WritingJob {
-                    is_starting: true,
+                    is_unwatched: true,
                     ..writer
                 });
                 let primary = choose(&probes, &starting).map_err(refused)?;

@@ -66,6 +66,15 @@ impl ServerSet {
         Self::new(connector, servers, connector.last_fences().purpose(job, meta_schema))
     }
 
+    /// See [`WritingJob::is_unwatched`](peer_replication::topology::WritingJob::is_unwatched).
+    #[must_use]
+    pub fn unwatched_if(mut self, is_unwatched: bool) -> Self {
+        if let Purpose::Write(writer) = &mut self.purpose {
+            writer.is_unwatched = is_unwatched;
+        }
+        self
+    }
+
     /// Returns the server to use. If none answers, returns the first, so that connecting to it reports the reason.
     /// A single server is not contacted, so the caller must still pass its session to [`probe::require`].
     ///

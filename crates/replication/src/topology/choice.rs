@@ -23,8 +23,8 @@ pub struct WritingJob {
     pub meta_schema: String,
     /// The last fences of this job, and of the others that name the same servers.
     pub last: BTreeMap<JobName, LastFence>,
-    /// Whether the job's sink is starting. It has not watched the site, which may have failed over in the meantime.
-    pub is_starting: bool,
+    /// Whether the site may have failed over unnoticed, as before a sink starts or the target is promoted.
+    pub is_unwatched: bool,
 }
 
 /// A job's last fence, as the job table records it.
@@ -41,7 +41,7 @@ impl WritingJob {
             job: job.clone(),
             meta_schema: meta_schema.to_owned(),
             last: BTreeMap::new(),
-            is_starting: false,
+            is_unwatched: false,
         }
     }
 }
@@ -171,12 +171,20 @@ fn choose_target<'a>(site: &'a SiteProbes, writer: &WritingJob) -> Result<&'a Se
     if let Some(rival) = others.iter().find(|other| is_rival(other, best, writer)) {
         return Err(refusal::two_targets(best, rival));
     }
+    // This one may have been promoted while `best` was down.
+    let has_stopped_following = |other: &&ServerProbe| {
+        other.role() == ServerRole::Replica && other.accepts_writes() && other.has_started_channel() == Some(false)
+    };
+    let mut rest = site.answered.iter().filter(|other| other.server_uuid != best.server_uuid);
+    if let Some(rival) = rest.find(has_stopped_following).filter(|_| may_be_former(best, writer)) {
+        return Err(refusal::two_targets(best, rival));
+    }
     if let Some(reason) = &site.refusal {
         if best.own_fence(job).is_some_and(|fence| !fence.is_standby) && !takes_writes(site, best) {
             return Err(refusal::unasked(best, reason));
         }
         let is_confirmed = best.membership != GroupMembership::None || site.answered.iter().any(|other| other.follows(best));
-        if writer.is_starting && best.fences.contains_key(job) && !is_confirmed {
+        if writer.is_unwatched && best.fences.contains_key(job) && !is_confirmed {
             return Err(refusal::unconfirmed(best, reason));
         }
     }
@@ -192,16 +200,20 @@ fn choose_target<'a>(site: &'a SiteProbes, writer: &WritingJob) -> Result<&'a Se
 fn is_rival(other: &ServerProbe, best: &ServerProbe, writer: &WritingJob) -> bool {
     let newest = other.own_fence(&writer.job).or(best.fences.get(&writer.job));
     // A job that was stopped when the site became a standby has not recorded that itself.
-    let witnesses = best.fences.values().filter(|_| writer.is_starting);
+    let witnesses = best.fences.values().filter(|_| writer.is_unwatched);
     // The primary of a standby site is always read-only, so that does not show which server it is.
     let is_standby = other.mode == WriteMode::ReadOnly && newest.into_iter().chain(witnesses).any(|fence| fence.is_standby);
-    // A former primary may return writable without anyone's decision.
-    let may_be_former = writer.is_starting && best.membership == GroupMembership::None && best.own_fence(&writer.job).is_some();
     // A failback job begins in a read-only site, where a former primary may have been left behind.
     let has_begun = [best, other].iter().any(|server| server.fences.contains_key(&writer.job));
     let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
     let is_tied = other.mode == best.mode && (has_begun || !is_behind || best.accepts_writes());
-    !best.is_galera_peer_of(other) && (is_tied || other.role() == ServerRole::Primary || is_standby || may_be_former)
+    !best.is_galera_peer_of(other)
+        && (is_tied || other.role() == ServerRole::Primary || is_standby || may_be_former(best, writer))
+}
+
+/// The server that a job last wrote to can return writable without anyone's decision.
+fn may_be_former(server: &ServerProbe, writer: &WritingJob) -> bool {
+    writer.is_unwatched && server.membership == GroupMembership::None && server.own_fence(&writer.job).is_some()
 }
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.

@@ -138,7 +138,7 @@ fn knowing(name: &JobName, server: u32, epoch: u64) -> WritingJob {
 
 fn start(site: &SiteProbes) -> Result<u32, ErrorCode> {
     let writer = WritingJob {
-        is_starting: true,
+        is_unwatched: true,
         ..WritingJob::new(&job(), "peer_meta")
     };
     chosen(site, &Purpose::Write(writer))
@@ -350,6 +350,9 @@ fn starting_job_does_not_return_to_its_server_while_another_is_detached() {
         let site = list([fenced(server(1, Open), 1, 4, false), fenced(server(2, mode), 1, 4, false)]);
         assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
     }
+    let promoted = fenced(with_channel(server(2, Open), 1, halted), 1, 4, false);
+    let site = list([fenced(server(1, Open), 1, 4, false), promoted]);
+    assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
     let mut switched = list([fenced(server(1, ReadOnly), 1, 4, false), fenced(server(2, Open), 1, 4, false)]);
     assert_eq!(start(&switched), Ok(2));
     let standby = fenced(server(1, ReadOnly), 1, 7, true).fences[&job()].clone();

@@ -136,7 +136,7 @@ pub fn inherited_rows(failure: Option<&Redactable>) -> Diagnostic {
         return Diagnostic::stating(ErrorCode::RowsInherited, "target", sentence, fix);
     };
     let sentence = redactable!("{sentence}: {}", failure);
-    let fix = Action::job_command("verify", &[]).note("The job also tries again by itself.");
+    let fix = Action::job_command("verify", &[]).note("`peer explain PEER2410` says how to accept the rows without that.");
     Diagnostic::stating(ErrorCode::RowsInherited, "target", sentence, fix)
 }
 
