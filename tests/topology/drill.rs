@@ -29,13 +29,18 @@ pub struct Drill {
     pub home: TempDir,
 }
 
+fn start_peers(name: &str) -> PeerGroup {
+    let mut peers = PeerGroup::new(name);
+    peers.add("old", "old", &[]);
+    peers.add("new", "new", &[]);
+    peers.await_members(2);
+    peers
+}
+
 impl Drill {
     /// Creates the schema and the job's file.
     pub fn new(name: &str, source: Site, target: Site) -> Self {
-        let mut peers = PeerGroup::new(name);
-        peers.add("old", "old", &[]);
-        peers.add("new", "new", &[]);
-        peers.await_members(2);
+        let peers = start_peers(name);
         sql(
             source.primary(),
             "CREATE DATABASE shop; CREATE TABLE shop.orders (id BIGINT PRIMARY KEY, item VARCHAR(40), quantity INT, KEY (item)); \
@@ -57,6 +62,16 @@ impl Drill {
         drill.grant();
         drill.submit();
         drill
+    }
+
+    /// Kills the peers, and gives their secrets to those of a new cluster.
+    pub fn replace_cluster(&mut self, name: &str) {
+        self.peers.kill_all();
+        let peers = start_peers(name);
+        for (lost, new) in self.peers.members.iter().zip(&peers.members) {
+            std::fs::rename(lost.data_dir().join("secrets"), new.data_dir().join("secrets")).unwrap();
+        }
+        self.peers = peers;
     }
 
     pub fn grant(&self) {

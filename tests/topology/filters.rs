@@ -4,6 +4,9 @@ use super::drill::{Drill, NEW, OLD};
 use super::site::{Kind, MARIADB, MYSQL, Site, sql};
 use crate::support::servers::Server;
 
+/// The job may not have stored its objects yet.
+const CHECK: [&str; 4] = ["promote", "shop", "--check", "--no-objects"];
+
 /// Such a filter excludes the meta schema too.
 fn keep_only(replica: Server, tables: &str) {
     let change = format!("CHANGE REPLICATION FILTER REPLICATE_DO_TABLE = ({tables})");
@@ -14,7 +17,7 @@ fn keep_only(replica: Server, tables: &str) {
 #[ignore = "needs MySQL"]
 fn p21_target_that_has_filtered_rows_is_not_healthy_until_it_is_repaired() {
     let target = Site::start("new", Kind::Replicas(MYSQL), 2);
-    let drill = Drill::start("filtered", Site::single("old", MYSQL), target);
+    let mut drill = Drill::start("filtered", Site::single("old", MYSQL), target);
     let (site, standby) = (&drill.target, drill.target.members[1]);
     keep_only(standby, "shop.other");
     drill.await_flow();
@@ -25,29 +28,27 @@ fn p21_target_that_has_filtered_rows_is_not_healthy_until_it_is_repaired() {
     drill.await_status("the job is stopped", |status| status["state"] == "stopped");
     site.await_caught_up(standby);
     site.crash();
-    drill.assert_refused(NEW, &["promote", "shop", "--check"], "PEER2410");
+    drill.assert_refused(NEW, &CHECK, "PEER2410");
 
-    let await_difference = || {
+    let await_difference = |drill: &Drill| {
         drill.await_status("the missing row is reported", |status| {
             assert!(!status["headline"].to_string().contains("up to date"), "{status:#}");
             status["comparison"] == "differs"
         });
-        drill.assert_refused(NEW, &["promote", "shop", "--check"], "PEER2410");
+        drill.assert_refused(NEW, &CHECK, "PEER2410");
     };
     drill.run(NEW, &["resume", "shop"]);
-    await_difference();
+    await_difference(&drill);
 
     // The evidence is on the target, and not in the job table.
-    drill.run(NEW, &["stop", "shop"]);
-    drill.await_status("the job is stopped", |status| status["state"] == "stopped");
-    drill.run(NEW, &["purge", "shop", "--yes"]);
-    drill.run(NEW, &["submit", "shop.toml", "--adopt"]);
-    await_difference();
+    drill.replace_cluster("adopter");
+    drill.run(NEW, &["submit", "shop.toml", "--adopt", "--no-check"]);
+    await_difference(&drill);
 
     drill.run(NEW, &["resync", "shop", "--yes"]);
     drill.await_equal();
-    drill.await_on(site, "SELECT COUNT(*) FROM peer_meta.inherited_rows", "0");
-    assert!(drill.run(NEW, &["promote", "shop", "--check"]).contains("could take over"));
+    drill.await_on(&drill.target, "SELECT COUNT(*) FROM peer_meta.inherited_rows", "0");
+    assert!(drill.run(NEW, &CHECK).contains("could take over"));
 }
 
 #[test]
