@@ -167,7 +167,10 @@ pub(super) fn more_pins(secret: &ListedSecret, servers: &[String]) -> Result<Ser
     let (runtime, mut pins) = (command_runtime()?, ServerTrust::default());
     for (server, (host, port)) in servers.iter().filter_map(|server| Some((server, host_and_port(server)?))) {
         let digits = runtime.block_on(server_public_key(&host, port));
-        terminal::eprint_line(&describe_key(server, digits.as_deref()));
+        terminal::eprint_line(&match &digits {
+            Some(_) => describe_key(server, digits.as_deref()),
+            None => format!("{server} is down, or presents no RSA key"),
+        });
         pins.public_keys.extend(digits);
     }
     if pins.public_keys.is_empty() {
@@ -198,6 +201,14 @@ pub(super) fn current_pins(secret: &ListedSecret, servers: &[String]) -> Result<
             &format!("no certificate from {}, so nothing was changed", servers.join(", ")),
             "",
             "run the command when the server is reachable and has TLS",
+        ));
+    }
+    if !pins.certificates.is_empty() && !pins.public_keys.is_empty() {
+        return Err(CommandError::local(
+            &format!("secret `{}`", secret.name),
+            "only some of its servers have TLS, and a certificate would lock out the others, so nothing was changed",
+            "",
+            "enable TLS on all of them, and run the command again",
         ));
     }
     Ok(pins)

@@ -33,9 +33,9 @@ fn p21_target_that_has_filtered_rows_is_not_healthy_until_it_is_repaired() {
     let await_difference = |drill: &Drill| {
         drill.await_status("the missing row is reported", |status| {
             assert!(!status["headline"].to_string().contains("up to date"), "{status:#}");
-            status["comparison"] == "differs"
+            status["problem"].to_string().contains("peer resync shop")
         });
-        drill.assert_refused(NEW, &CHECK, "PEER2410");
+        drill.assert_refused(NEW, &CHECK, "peer verify shop");
     };
     drill.run(NEW, &["resume", "shop"]);
     await_difference(&drill);

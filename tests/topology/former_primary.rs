@@ -51,6 +51,27 @@ fn p21_job_waits_if_the_new_primary_refuses_its_login_or_is_read_only() {
 
 #[test]
 #[ignore = "needs MySQL"]
+fn p21_running_job_does_not_write_to_a_former_primary_that_has_restarted_unnoticed() {
+    let drill = start("frozen");
+    let (site, peer) = (&drill.target, &drill.peers.members[NEW]);
+    drill.await_flow();
+    site.await_caught_up(site.members[1]);
+    peer.signal("STOP");
+    let former = site.crash();
+    sql(site.primary(), "SET GLOBAL read_only = ON");
+    site.restart(former, true);
+    let (before, mark) = (executed(former), Drill::mark(&drill.source));
+    peer.signal("CONT");
+
+    await_job(&drill, "shop", "problem", "could be the primary");
+    assert_eq!(sql(former, &mark), "0", "{}", executed(former).subtract(&before));
+    site.leave(former);
+    sql(site.primary(), "SET GLOBAL read_only = OFF");
+    drill.await_on(site, &mark, "1");
+}
+
+#[test]
+#[ignore = "needs MySQL"]
 fn p21_job_learns_of_the_failover_from_another_job_while_the_new_primary_is_down() {
     let drill = start("sibling");
     let site = &drill.target;

@@ -126,7 +126,10 @@ fn p21_router_without_tls_survives_a_failover_to_a_member_with_another_key() {
 #[ignore = "needs MySQL"]
 fn p14_router_with_tls_on_one_side_works_only_while_the_server_has_cached_the_password() {
     for (mode, refusal) in [
-        (["DISABLED", "REQUIRED"], "set its client_ssl_mode to PREFERRED"),
+        (
+            ["DISABLED", "REQUIRED"],
+            "set client_ssl_mode and server_ssl_mode to PREFERRED",
+        ),
         (["REQUIRED", "DISABLED"], "server_ssl_mode = DISABLED"),
     ] {
         let drill = behind_routers(mode);

@@ -51,7 +51,7 @@ pub(crate) fn pin_fix(certificate: Option<&str>, secret: Option<&str>) -> Action
             "set certificate = \"sha256:{digits}\" next to `host`, if that is what {PRINT_FINGERPRINT}"
         )),
         (None, _) => Action::manual("enable TLS on the server, and do not connect with tls = \"disabled\"")
-            .note("Behind MySQL Router, set its client_ssl_mode to PREFERRED."),
+            .note("Behind MySQL Router, set client_ssl_mode and server_ssl_mode to PREFERRED."),
     }
 }
 
@@ -115,7 +115,7 @@ fn server_fix(code: u16) -> Option<Action> {
         3032 => Action::sql("SET GLOBAL offline_mode = OFF").note("Do this only when the maintenance has ended."),
         1205 => END_LOCK_HOLDER.into(),
         1213 => Action::nothing("The operation is retried."),
-        1290 | 1836 => Action::sql("SET GLOBAL read_only = OFF").note("Do this only if the server is still meant to be written."),
+        1290 | 1836 => Action::sql("SET GLOBAL read_only = OFF").note("Do this only if the server is still meant to be written, and not during a switchover."),
         3098 => Action::manual("on the source, give the table a primary key, which Group Replication requires").then(Remedy::ResyncTable),
         3100 => "raise group_replication_transaction_size_limit on every member, if the server's error log says that a transaction exceeds it".into(),
         1021 | 1114 => "free up disk space on the server".into(),

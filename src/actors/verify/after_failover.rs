@@ -6,6 +6,7 @@ use peer_mysql::credentials;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId};
 use peer_replication::job::{JobSpec, Task};
+use peer_replication::redactable;
 use peer_replication::verify::{Verdict, VerifyReport, VerifyRequest};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -41,7 +42,6 @@ pub(super) async fn run(peer: PeerHandle, job: JobId, at: Epoch) {
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        set_failure(None);
         let Err(reason) = attempt(&peer, &job, &spec, at, &mut unfinished).await else {
             return;
         };
@@ -93,9 +93,10 @@ async fn attempt(
         return is_recorded.ok_or_else(|| "the job table cannot be written".into());
     }
     ended.map_err(|error| error.message())?;
-    if !report.has_found_all_equal() && !report.tables.is_empty() {
-        let failure = report.tables.iter().find_map(|table| table.failure.clone());
-        return Err(failure.unwrap_or_else(|| "some rows kept changing".into()));
+    if let Some(table) = report.tables.iter().find(|table| !table.is_complete()) {
+        let reason = table.failure.clone().or_else(|| table.left_out.clone().map(Into::into));
+        let reason = reason.unwrap_or_else(|| "some rows kept changing".into());
+        return Err(redactable!("cannot compare {}: {}", Redactable::from(&table.source), &reason));
     }
     findings::record(peer, job, &report).await;
     info!(%job, rows = report.rows(), "the target equals the source after its failover");

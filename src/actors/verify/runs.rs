@@ -28,7 +28,7 @@ use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::job::{JobSpec, SinkPhase, SinkStatus, Task};
+use peer_replication::job::{JobSpec, SinkStatus, Task};
 use peer_replication::stream::CopyRow;
 use peer_replication::topology::Purpose;
 use peer_replication::verify::{
@@ -636,15 +636,7 @@ async fn run(
     // `started_at` is `None` for a resumed comparison, because its first rows were read at an unknown time before the
     // interruption. Its result therefore cannot replace a full pass of continuous verification.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
-    let mut inherited_at = peer.me().verify_feeds().get(job).and_then(|feed| feed.inherited_at());
-    // A table that is being copied is left out, although it may have inherited its first rows.
-    if inherited_at.is_some()
-        && !sink_status(&peer, &job.name)
-            .await
-            .is_some_and(|sink| sink.phase == SinkPhase::Streaming)
-    {
-        inherited_at = None;
-    }
+    let inherited_at = peer.me().verify_feeds().get(job).and_then(|feed| feed.inherited_at());
     let order = report.borrow().order.clone();
     let is_repair = order.repair == Repair::Apply;
     let mut comparing = std::pin::pin!(async {
@@ -687,10 +679,10 @@ async fn run(
         findings::record(&peer, job, &last).await;
     }
     if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().get(job), started_at)
-        && last.has_found_all_equal()
+        && last.has_found_no_difference()
     {
         feed.offer_full_report(last.clone(), started_at);
-        if let Some(at) = inherited_at
+        if let Some(at) = inherited_at.filter(|_| last.has_found_all_equal())
             && let Err(error) = target.confirm_inherited(&peer, job, at).await
         {
             warn!(job = %job, %error, "cannot record that the target is equal after its failover");

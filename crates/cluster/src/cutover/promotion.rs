@@ -111,7 +111,8 @@ pub fn require_compared(state: &StandbyState, job: &JobName) -> Result<(), Diagn
         return Ok(());
     }
     let fix = Action::manual("make sure that the job is running")
-        .then(Action::job_command("verify", &[]).for_job(job))
+        .then(Action::job_command("verify", &[]))
+        .for_job(job)
         .note("If the source is lost, the promotion works without --check.");
     Err(Diagnostic {
         fix,

@@ -56,6 +56,7 @@ impl Owner {
         let meta = Meta::new(&target.sink().meta_schema);
         let mut control = target.pool().borrow().await?;
         let server = topology::require(&mut control, target.purpose()).await?;
+        target.require_no_restart(&mut control).await?;
         upgrade::ensure(&mut control, &meta).await?;
         let epoch = fence::acquire(&mut control, &meta, request).await?;
         // This comes first, because the next statement overwrites the evidence of the failover.
@@ -224,6 +225,7 @@ impl Owner {
 
     async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
         self.require_same_server(session)?;
+        self.target.require_no_restart(session).await?;
         registered_session::register(&mut *self.control().await?, &self.meta, &self.job, self.epoch, session).await
     }
 

@@ -28,7 +28,7 @@ pub(super) async fn lost(target: &TargetSpec, meter: &SinkMeter) -> Error {
         }
         meter.set_cause(StallSource::TargetAddress, doubt);
         let site = match target.site() {
-            Some(site) => site.latest().await,
+            Some(site) => site.latest().await.site,
             None => Arc::default(),
         };
         if let Err(error) = require_chosen(target, &site, &own) {

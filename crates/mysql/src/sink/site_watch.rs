@@ -4,15 +4,21 @@ use std::sync::Arc;
 
 use peer_replication::topology::SiteProbes;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::topology::{PROBE_INTERVAL, ServerSet};
 
+#[derive(Clone, Debug)]
+pub(super) struct ProbeRound {
+    pub began: Instant,
+    pub site: Arc<SiteProbes>,
+}
+
 #[derive(Debug)]
 pub(super) struct SiteWatch {
     /// `None` until the first round has ended.
-    rounds: watch::Receiver<Option<Arc<SiteProbes>>>,
+    rounds: watch::Receiver<Option<ProbeRound>>,
     _probing: AbortOnDropHandle<()>,
 }
 
@@ -21,7 +27,9 @@ impl SiteWatch {
         let (out, rounds) = watch::channel(None);
         let probing = tokio::spawn(async move {
             loop {
-                out.send_replace(Some(Arc::new(servers.probe_all().await)));
+                let began = Instant::now();
+                let site = Arc::new(servers.probe_all().await);
+                out.send_replace(Some(ProbeRound { began, site }));
                 sleep(PROBE_INTERVAL).await;
             }
         });
@@ -32,10 +40,13 @@ impl SiteWatch {
     }
 
     /// Returns the last round, and waits only for the first.
-    pub(super) async fn latest(&self) -> Arc<SiteProbes> {
+    pub(super) async fn latest(&self) -> ProbeRound {
         let mut rounds = self.rounds.clone();
         let round = rounds.wait_for(Option::is_some).await;
-        round.ok().and_then(|round| round.clone()).unwrap_or_default()
+        round.ok().and_then(|round| round.clone()).unwrap_or_else(|| ProbeRound {
+            began: Instant::now(),
+            site: Arc::default(),
+        })
     }
 
     /// Waits for the next round.

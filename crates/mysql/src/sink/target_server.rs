@@ -3,22 +3,26 @@
 //! A job has connections of its own only while it writes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::JobId;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::{DatabaseSpec, address};
-use peer_replication::topology::{Purpose, WritingJob, choose};
+use peer_replication::topology::{GroupMembership, Purpose, WritingJob, choose};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::{Connector, Database};
 use crate::error::Error;
 use crate::registry::Registry;
+use crate::session::Session;
 use crate::sink::ownership::heartbeats::Heartbeats;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::store::Ownership;
 use crate::sink::session_pool::SessionPool;
-use crate::sink::site_watch::SiteWatch;
+use crate::sink::site_watch::{ProbeRound, SiteWatch};
 use crate::sink::target_reachability::{self, Reachability};
 use crate::topology::{ServerSet, refused};
 
@@ -54,13 +58,14 @@ impl TargetServers {
         let purpose = Purpose::Write(writer.clone());
         let servers = sink.servers();
         let mut chosen = &sink.endpoint;
-        let mut site = None;
+        let (mut site, mut probed_at) = (None, None);
         if servers.len() > 1 {
             let start = || SiteWatch::start(ServerSet::new(&self.connector, &servers, purpose.clone()));
             let watch = self
                 .sites
                 .get_or_create((servers.clone(), sink.meta_schema.clone()), |_| true, start);
-            let probes = watch.latest().await;
+            let ProbeRound { began, site: probes } = watch.latest().await;
+            probed_at = Some(began);
             // If none answers, connecting to the first reports the reason.
             if !probes.answered.is_empty() || probes.refusal.is_some() {
                 let starting = Purpose::Write(WritingJob {
@@ -70,6 +75,7 @@ impl TargetServers {
                 let primary = choose(&probes, &starting).map_err(refused)?;
                 chosen =
                     (servers.iter().find(|server| address(server) == primary.address)).expect("the probe came from this list");
+                probed_at = probed_at.filter(|_| primary.membership == GroupMembership::None);
             }
             site = Some(watch);
         }
@@ -86,6 +92,7 @@ impl TargetServers {
             database,
             purpose,
             site,
+            probed_at,
         })
     }
 }
@@ -100,6 +107,8 @@ pub struct TargetSpec {
     server: Arc<TargetServer>,
     /// `None` if the job names one server.
     site: Option<Arc<SiteWatch>>,
+    /// When the probes that chose the server began; `None` if its own role shows whether it is still the primary.
+    probed_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -164,6 +173,23 @@ impl TargetSpec {
 
     pub(super) fn site(&self) -> Option<&SiteWatch> {
         self.site.as_deref()
+    }
+
+    /// Fails if the server has restarted since it was chosen. It may have returned as a former primary, so a new sink must choose again.
+    pub(super) async fn require_no_restart(&self, session: &mut Session) -> Result<(), Error> {
+        let Some(probed_at) = self.probed_at else { return Ok(()) };
+        let elapsed = probed_at.elapsed();
+        let uptime = session.first::<(String, u64)>("SHOW GLOBAL STATUS LIKE 'Uptime'").await?;
+        // The server subtracts whole seconds, so its value can be a second too high.
+        if uptime.is_some_and(|(_, seconds)| Duration::from_secs(seconds.saturating_sub(1)) > elapsed) {
+            return Ok(());
+        }
+        Err(refused(Diagnostic::stating(
+            ErrorCode::NoPrimary,
+            "hosts",
+            format!("{} has restarted, and another server may have taken over", session.address()),
+            Action::nothing("The job asks all servers again."),
+        )))
     }
 
     pub fn ownership(&self) -> Ownership {

@@ -171,20 +171,20 @@ fn choose_target<'a>(site: &'a SiteProbes, writer: &WritingJob) -> Result<&'a Se
     if let Some(rival) = others.iter().find(|other| is_rival(other, best, writer)) {
         return Err(refusal::two_targets(best, rival));
     }
-    // This one may have been promoted while `best` was down.
-    let has_stopped_following = |other: &&ServerProbe| {
-        other.role() == ServerRole::Replica && other.accepts_writes() && other.has_started_channel() == Some(false)
+    let is_alone = best.membership == GroupMembership::None;
+    let may_be_promoted = |other: &&ServerProbe| {
+        let has_stopped = other.role() == ServerRole::Replica && other.has_started_channel() == Some(false);
+        other.server_uuid != best.server_uuid && has_stopped && other.accepts_writes()
     };
-    let mut rest = site.answered.iter().filter(|other| other.server_uuid != best.server_uuid);
-    if let Some(rival) = rest.find(has_stopped_following).filter(|_| may_be_former(best, writer)) {
+    if let Some(rival) = site.answered.iter().find(may_be_promoted).filter(|_| is_alone) {
         return Err(refusal::two_targets(best, rival));
     }
     if let Some(reason) = &site.refusal {
         if best.own_fence(job).is_some_and(|fence| !fence.is_standby) && !takes_writes(site, best) {
             return Err(refusal::unasked(best, reason));
         }
-        let is_confirmed = best.membership != GroupMembership::None || site.answered.iter().any(|other| other.follows(best));
-        if writer.is_unwatched && best.fences.contains_key(job) && !is_confirmed {
+        // A replica that follows `best` is no evidence, because it reconnects to a former primary by itself.
+        if writer.is_unwatched && is_alone && !best.fences.is_empty() {
             return Err(refusal::unconfirmed(best, reason));
         }
     }
@@ -211,9 +211,11 @@ fn is_rival(other: &ServerProbe, best: &ServerProbe, writer: &WritingJob) -> boo
         && (is_tied || other.role() == ServerRole::Primary || is_standby || may_be_former(best, writer))
 }
 
-/// The server that a job last wrote to can return writable without anyone's decision.
+/// The server that any job last wrote to can return writable without anyone's decision.
 fn may_be_former(server: &ServerProbe, writer: &WritingJob) -> bool {
-    writer.is_unwatched && server.membership == GroupMembership::None && server.own_fence(&writer.job).is_some()
+    writer.is_unwatched
+        && server.membership == GroupMembership::None
+        && server.fences.keys().any(|job| server.own_fence(job).is_some())
 }
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.

@@ -253,7 +253,7 @@ fn writable_replica_is_written_only_if_it_heads_its_site() {
     assert_eq!(write(list([orphan])), Err(NoPrimary));
     let promoted = with_channel(server(2, Open), 1, stopped);
     assert_eq!(write(list([promoted.clone()])), Ok(2));
-    assert_eq!(write(list([promoted, server(1, ReadOnly)])), Ok(1));
+    assert_eq!(write(list([promoted, server(1, ReadOnly)])), Err(SeveralPrimaries));
 }
 
 #[test]
@@ -348,11 +348,13 @@ fn new_job_learns_from_another_that_a_server_is_a_former_primary() {
 fn starting_job_does_not_return_to_its_server_while_another_is_detached() {
     for mode in [ReadOnly, SuperReadOnly] {
         let site = list([fenced(server(1, Open), 1, 4, false), fenced(server(2, mode), 1, 4, false)]);
+        let new_job = WritingJob {
+            is_unwatched: true,
+            ..WritingJob::new(&JobName("new".into()), "peer_meta")
+        };
+        assert_eq!(chosen(&site, &Purpose::Write(new_job)), Err(SeveralPrimaries));
         assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
     }
-    let promoted = fenced(with_channel(server(2, Open), 1, halted), 1, 4, false);
-    let site = list([fenced(server(1, Open), 1, 4, false), promoted]);
-    assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
     let mut switched = list([fenced(server(1, ReadOnly), 1, 4, false), fenced(server(2, Open), 1, 4, false)]);
     assert_eq!(start(&switched), Ok(2));
     let standby = fenced(server(1, ReadOnly), 1, 7, true).fences[&job()].clone();
@@ -361,7 +363,7 @@ fn starting_job_does_not_return_to_its_server_while_another_is_detached() {
 }
 
 #[test]
-fn starting_job_needs_a_witness_while_a_server_refuses_the_login() {
+fn starting_job_waits_while_a_server_refuses_the_login() {
     let refusing = |site| SiteProbes {
         refusal: Some(Diagnostic::stating(NoPrimary, "db3", "denied", "create the account")),
         ..site
@@ -371,7 +373,7 @@ fn starting_job_needs_a_witness_while_a_server_refuses_the_login() {
     assert_eq!((start(&alone), write(alone)), (Err(SeveralPrimaries), Ok(1)));
     assert_eq!(
         start(&refusing(list([own(server(1, Open)), own(replica(2, ReadOnly, 1))]))),
-        Ok(1)
+        Err(SeveralPrimaries)
     );
     assert_eq!(start(&refusing(list([own(member(1, Open, &ONLINE))]))), Ok(1));
     assert_eq!(start(&refusing(list([server(1, Open)]))), Ok(1));

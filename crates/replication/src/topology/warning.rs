@@ -53,7 +53,13 @@ pub fn target_warnings(current: &ServerProbe, site: &SiteProbes, job: &JobName, 
         Some(unfit(&standby.address, finding, fix.into()))
     }));
     let silent = site.silent.iter().filter(|address| **address != current.address);
-    warnings.extend(silent.map(|address| unfit(address, "the job cannot log in to it", Action::job_command("check", &[]))));
+    warnings.extend(silent.map(|address| {
+        unfit(
+            address,
+            "it is down, or refuses the job's login",
+            Action::job_command("check", &[]),
+        )
+    }));
     warnings.extend(unknown_role(current, Side::Target));
     warnings
 }

@@ -37,8 +37,13 @@ impl Verdict {
 }
 
 impl VerifyReport {
-    /// Whether every table that can be compared was compared whole, and has no difference.
+    /// Whether every table was compared whole, and has no difference.
     pub fn has_found_all_equal(&self) -> bool {
+        self.has_found_no_difference() && self.tables.iter().all(TableResult::is_complete)
+    }
+
+    /// The same for the tables that can be compared.
+    pub fn has_found_no_difference(&self) -> bool {
         self.is_full_pass()
             && Verdict::of_report(self) != Verdict::Different
             && self

@@ -134,6 +134,7 @@ pub(super) fn find(view: &StatusView, stall: Option<&Diagnostic>) -> Option<Prob
         .or_else(|| view.stale.as_ref().map(Problem::from))
         .or_else(|| site_warning(view, is_urgent))
         .or_else(|| differing(view))
+        .or_else(|| site_warning(view, |code| code == ErrorCode::RowsInherited))
         .or_else(|| held_by_operator(view))
         .or_else(|| switching(view))
         .or_else(|| unable_to_take_over(view))
@@ -343,11 +344,17 @@ fn differing(view: &StatusView) -> Option<Problem> {
         ComparisonState::Incomplete => "some tables could not be compared",
         ComparisonState::Pending => return None,
     };
-    Some(Problem::new(
-        cause,
-        "",
-        Action::job_command("verify", &[]).note("This lists the tables and rows."),
-    ))
+    let verify = Action::job_command("verify", &[]);
+    let is_inherited = view.warnings.iter().any(|warning| warning.code == ErrorCode::RowsInherited);
+    if is_inherited && view.health.comparison == Some(ComparisonState::Differs) {
+        let note = "The first lists the rows, and the second repairs them. Then rebuild each replica that already had them.";
+        let fix = verify.then(Action::job_command("resync", &[])).note(note);
+        return Some(Problem {
+            code: Some(ErrorCode::RowsInherited),
+            ..Problem::new(cause, "the target has failed over to a former replica", fix)
+        });
+    }
+    Some(Problem::new(cause, "", verify.note("This lists the tables and rows.")))
 }
 
 fn resume(view: &StatusView) -> Option<Action> {

@@ -29,7 +29,7 @@ pub(super) fn check_writable(session: &Session, probe: &ServerProbe, grants: &Gr
     let fix = (probe.missing_grant.clone().map(Action::sql).unwrap_or_default())
         .then(fix)
         .on(Side::Target)
-        .note("Do this only if the server is still meant to be written.");
+        .note("Do this only if the server is still meant to be written, and not during a switchover.");
     check.fail(found, "a server that this account may write to", fix)
 }
 
