@@ -131,7 +131,7 @@ fn p21_standby_follows_its_read_only_primary_and_ignores_a_former_one() {
     site.restart(first, true);
     let before = executed(first);
     let problem = drill.await_status("the former primary is refused", |status| {
-        status["problem"].to_string().contains("is a former primary")
+        status["problem"]["code"] == "PEER2401" && status["problem"].to_string().contains("is a former primary")
     });
     sql(drill.source.primary(), "SET GLOBAL read_only = ON");
     for confirmation in ["--check", "--yes"] {

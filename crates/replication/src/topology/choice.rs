@@ -172,9 +172,12 @@ fn choose_target<'a>(site: &'a SiteProbes, writer: &WritingJob) -> Result<&'a Se
         return Err(refusal::two_targets(best, rival));
     }
     let is_alone = best.membership == GroupMembership::None;
+    // The server that any job last wrote to can return writable without anyone's decision.
+    let may_be_former = writer.is_unwatched && best.fences.keys().any(|job| best.own_fence(job).is_some());
     let may_be_promoted = |other: &&ServerProbe| {
         let has_stopped = other.role() == ServerRole::Replica && other.has_started_channel() == Some(false);
-        other.server_uuid != best.server_uuid && has_stopped && other.accepts_writes()
+        let is_detached = is_head(site, other, job) && !is_former_primary(site, other, last);
+        other.server_uuid != best.server_uuid && (has_stopped && other.accepts_writes() || may_be_former && is_detached)
     };
     if let Some(rival) = site.answered.iter().find(may_be_promoted).filter(|_| is_alone) {
         return Err(refusal::two_targets(best, rival));
@@ -207,15 +210,7 @@ fn is_rival(other: &ServerProbe, best: &ServerProbe, writer: &WritingJob) -> boo
     let has_begun = [best, other].iter().any(|server| server.fences.contains_key(&writer.job));
     let is_behind = other.executed != best.executed && other.executed.is_subset_of(&best.executed);
     let is_tied = other.mode == best.mode && (has_begun || !is_behind || best.accepts_writes());
-    !best.is_galera_peer_of(other)
-        && (is_tied || other.role() == ServerRole::Primary || is_standby || may_be_former(best, writer))
-}
-
-/// The server that any job last wrote to can return writable without anyone's decision.
-fn may_be_former(server: &ServerProbe, writer: &WritingJob) -> bool {
-    writer.is_unwatched
-        && server.membership == GroupMembership::None
-        && server.fences.keys().any(|job| server.own_fence(job).is_some())
+    !best.is_galera_peer_of(other) && (is_tied || other.role() == ServerRole::Primary || is_standby)
 }
 
 /// Whether what is written to this server reaches the rest of its site, as far as the server itself can tell.

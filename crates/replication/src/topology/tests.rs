@@ -355,6 +355,13 @@ fn starting_job_does_not_return_to_its_server_while_another_is_detached() {
         assert_eq!(chosen(&site, &Purpose::Write(new_job)), Err(SeveralPrimaries));
         assert_eq!((start(&site), write(site)), (Err(SeveralPrimaries), Ok(1)));
     }
+    let without_progress = list([fenced(server(1, Open), 1, 4, false), server(2, Open)]);
+    assert_eq!(
+        (start(&without_progress), write(without_progress)),
+        (Err(SeveralPrimaries), Ok(1))
+    );
+    let with_former = list([fenced(server(1, Open), 1, 4, false), fenced(server(2, Open), 2, 5, false)]);
+    assert_eq!(start(&with_former), Ok(2));
     let mut switched = list([fenced(server(1, ReadOnly), 1, 4, false), fenced(server(2, Open), 1, 4, false)]);
     assert_eq!(start(&switched), Ok(2));
     let standby = fenced(server(1, ReadOnly), 1, 7, true).fences[&job()].clone();
