@@ -5,28 +5,31 @@
 //! `secrets.variables` sets the variables' prefix. `peer_mysql::credentials` reads the secret at each login, so a password change
 //! needs no restart. `peer secret` writes and lists the files. No message from this module contains a password.
 
+mod environment;
+mod error;
+mod private_files;
+mod syntax;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::Write;
-use std::net::Ipv6Addr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::slice;
 
 use itertools::Itertools;
-use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::formats;
-use peer_replication::job::secret_advice::create_mask_key;
 use peer_replication::scope::{AllowedSchemas, TableLimits};
 use peer_replication::secret::{JobAccess, SecretInventory, SecretPolicy, SecretUse};
-use rustls::RootCertStore;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
+use self::environment::{jobs_from_environment, limits_from_environment, trust_from_environment};
+pub use self::error::SecretError;
+use self::error::{chmod, endpoint_denied, too_large, unusable};
+use self::private_files::read_text;
+pub use self::private_files::{read_ca, read_password_file, read_pem};
+pub use self::syntax::{allows_endpoint, endpoint, fingerprint, is_name, parse_endpoint, shell_word};
 use crate::login::server_trust::{ServerTrust, SocketLogin, TrustedCa};
-use crate::text_file::{TextError, TextReader, credential};
+use crate::text_file::TextReader;
 
 const SUFFIX: &str = ".toml";
 /// The first line of a file, before its format. It is a comment, because a peer of format 5 refuses a key that it does not know.
@@ -56,133 +59,6 @@ pub struct KnownPassword {
 impl std::fmt::Debug for KnownPassword {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("***")
-    }
-}
-
-/// Why a secret cannot be used. No variant contains a password.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum SecretError {
-    #[error("secret `{name}` is not defined: neither the file `{}` nor the variable `{variable}` exists", .file.display())]
-    Missing {
-        name: String,
-        /// The path at which the secret's file was expected.
-        file: PathBuf,
-        /// The environment variable that was checked.
-        variable: String,
-        endpoint: String,
-        /// The use that the secret must allow. A mere login does not know it.
-        wanted: Option<SecretUse>,
-    },
-    #[error("secret `{name}` is not bound to `{endpoint}`")]
-    NotFor {
-        name: String,
-        /// The endpoint that would have received the password.
-        endpoint: String,
-    },
-    #[error("secret `{name}` allows {allowed}, but not {wanted}")]
-    Forbidden {
-        name: String,
-        allowed: String,
-        wanted: String,
-        /// The option of `peer secret allow` that grants the missing permission.
-        option: String,
-    },
-    #[error("secret `{name}` is only for the account `{allowed}`")]
-    OtherUser { name: String, allowed: String },
-    /// The key of a hash mask is missing, too short, or not allowed as a key.
-    #[error("secret `{name}` cannot be the key of a mask: {reason}")]
-    NoMaskKey {
-        name: String,
-        endpoint: String,
-        reason: String,
-        /// Whether a secret has this name, which the fix must then not overwrite.
-        is_defined: bool,
-    },
-    /// A file or folder is invalid, or other users can read or change it.
-    #[error("cannot use `{}`: {reason}", .path.display())]
-    Unusable { path: PathBuf, reason: String, fix: Action },
-}
-
-impl SecretError {
-    pub fn forbidden_schema(name: &str, policy: &SecretPolicy, schema: &str) -> Self {
-        Self::Forbidden {
-            name: name.to_owned(),
-            allowed: policy.to_string(),
-            wanted: format!("the schema `{schema}`"),
-            option: format!("--schema {}", shell_word(schema)),
-        }
-    }
-
-    pub fn forbidden_use(name: &str, policy: &SecretPolicy, wanted: SecretUse) -> Self {
-        Self::Forbidden {
-            name: name.to_owned(),
-            allowed: policy.to_string(),
-            wanted: wanted.to_string(),
-            option: format!("--use {wanted}"),
-        }
-    }
-
-    /// Stable number of this kind of error.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            Self::Missing { .. } | Self::NotFor { .. } => ErrorCode::SecretMissing,
-            Self::NoMaskKey { .. } => ErrorCode::MaskKeyUnusable,
-            Self::Unusable { .. } => ErrorCode::SecretUnusable,
-            Self::Forbidden { .. } | Self::OtherUser { .. } => ErrorCode::SecretUseForbidden,
-        }
-    }
-
-    /// Says what the secret was needed for. `user` is the job's account on the database.
-    pub(crate) fn purpose(&self, user: &str) -> String {
-        match self {
-            Self::NoMaskKey { .. } => "mask key for the source".into(),
-            _ => format!("password for `{user}`"),
-        }
-    }
-
-    pub fn fix(&self) -> Action {
-        let set = |name: &str, endpoint: &str| Action::shell(format!("peer secret set {name} --for {}", shell_word(endpoint)));
-        match self {
-            Self::Unusable { fix, .. } => fix.clone(),
-            Self::Forbidden { name, option, .. } => Action::manual("check that this use is intended")
-                .then(Action::shell(format!("peer secret allow {name} {option}")))
-                .note("Allow it on each machine that has the secret."),
-            Self::OtherUser { allowed, .. } => Action::edit_job(format!("set user = {allowed:?} in the job")),
-            Self::Missing {
-                name,
-                endpoint,
-                wanted: Some(wanted),
-                ..
-            } => Action::shell(format!(
-                "peer secret set {name} --for {} --use {wanted}",
-                shell_word(endpoint)
-            ))
-            .note("Run it on that peer's machine."),
-            Self::Missing { name, endpoint, .. } => {
-                set(name, endpoint).note("Run it on that peer's machine. For a target, add --use write.")
-            }
-            Self::NotFor { name, endpoint } => Action::manual("check that this address may receive the password")
-                .then(set(name, endpoint))
-                .note("This replaces the secret on that machine, so repeat --for with each address that is still in use."),
-            Self::NoMaskKey {
-                endpoint,
-                is_defined: true,
-                ..
-            } => create_mask_key("NAME", slice::from_ref(endpoint))
-                .then(Action::edit_job("give the key in `mask` an unused NAME"))
-                .note("Create the key in the source's site. Do not replace the existing secret."),
-            Self::NoMaskKey { name, endpoint, .. } => create_mask_key(name, slice::from_ref(endpoint)),
-        }
-    }
-
-    pub fn fault(&self, object: impl Into<String>) -> Diagnostic {
-        let expected = match self {
-            Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
-            Self::Forbidden { .. } | Self::OtherUser { .. } => "a secret that allows this use",
-            Self::NoMaskKey { .. } => "a long random key that allows the use `mask`",
-            Self::Unusable { .. } => "files that only the user who runs peer can read and change",
-        };
-        Diagnostic::new(self.code(), object, self.to_string(), expected, self.fix())
     }
 }
 
@@ -668,85 +544,6 @@ impl SecretStore {
     }
 }
 
-fn jobs_from_environment(
-    prefix: &str,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, JobAccess>, SecretError> {
-    let name = format!("{prefix}_JOBS");
-    let example = "orders = { user = \"…\", schemas = [\"…\"] }";
-    toml::from_str(&variable(&name).unwrap_or_default())
-        .map_err(|_| unusable(Path::new(&name), "the variable is invalid", example))
-}
-
-fn limits_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Option<TableLimits>, SecretError> {
-    let name = format!("{prefix}_LIMITS");
-    let limits = variable(&name).map(|text| toml::from_str(&text)).transpose();
-    limits.map_err(|_| {
-        unusable(
-            Path::new(&name),
-            "the variable is invalid",
-            "tables = [{ schema = \"…\", table = \"…\" }]",
-        )
-    })
-}
-
-/// Reads the variables that begin with `prefix`, the name of the password's variable.
-fn trust_from_environment(prefix: &str, variable: impl Fn(&str) -> Option<String>) -> Result<ServerTrust, SecretError> {
-    let value = |suffix: &str| variable(&format!("{prefix}{suffix}")).filter(|value| !value.is_empty());
-    let invalid = |suffix: &str, fix: &str| {
-        unusable(
-            Path::new(&format!("{prefix}{suffix}")),
-            "the variable is missing or invalid",
-            fix,
-        )
-    };
-    let fingerprints = |suffix: &str| {
-        let digits = value(suffix).map_or(Some(Vec::new()), |list| {
-            list.split(',').map(|one| fingerprint(one.trim())).collect()
-        });
-        digits.ok_or_else(|| invalid(suffix, "list fingerprints of the form sha256:…"))
-    };
-    let socket = match value("_SOCKET") {
-        Some(path) => Some(SocketLogin {
-            path: path.into(),
-            user: value("_SOCKET_USER")
-                .ok_or_else(|| invalid("_SOCKET_USER", "set it to the account that may use the socket"))?,
-        }),
-        None => None,
-    };
-    Ok(ServerTrust {
-        certificates: fingerprints("_CERTIFICATE")?,
-        public_keys: fingerprints("_PUBLIC_KEY")?,
-        ca: value("_CA_FILE").map(|file| TrustedCa {
-            file: file.into(),
-            server_name: value("_SERVER_NAME"),
-        }),
-        socket,
-        cleartext: value("_CLEARTEXT").as_deref() == Some("true"),
-    })
-}
-
-/// Reads CA certificates from a PEM file. The file is refused if it has none, or if anyone but its owner can change it.
-pub fn read_ca(path: &Path) -> Result<RootCertStore, SecretError> {
-    let failed = |error: std::io::Error| unreadable(path, &error.into());
-    let file = File::open(path).map_err(failed)?;
-    if file.metadata().map_err(failed)?.mode() & 0o022 != 0 {
-        let fix = chmod("go-w", path);
-        return Err(unusable(path, "users other than the owner can change the file", fix));
-    }
-    let pem = TextReader::PEM.read_from(file).map_err(|error| unreadable(path, &error))?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok));
-    if roots.is_empty() {
-        return Err(unusable(
-            path,
-            "the file contains no certificate",
-            "provide the CA's certificate in PEM format",
-        ));
-    }
-    Ok(roots)
-}
-
 /// Gives a new file or folder the same owner as `folder`. Otherwise, if root runs `peer secret set`, the user that runs the peer
 /// could not read the secret.
 fn inherit_owner(folder: &Path, made: &Path) -> std::io::Result<()> {
@@ -757,49 +554,6 @@ fn inherit_owner(folder: &Path, made: &Path) -> std::io::Result<()> {
     }
     // Use `lchown`, because the folder's owner may have replaced the file with a symlink, which root must not follow.
     std::os::unix::fs::lchown(made, Some(wanted.uid()), Some(wanted.gid()))
-}
-
-/// Parses `sha256:…` into lowercase hex digits. It accepts the colons that `openssl x509 -fingerprint -sha256` prints.
-pub fn fingerprint(text: &str) -> Option<String> {
-    let digits = text.strip_prefix("sha256:")?.replace(':', "").to_ascii_lowercase();
-    (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(digits)
-}
-
-/// Reads a file that contains only a password. The file is refused if it is world-readable, or writable by anyone but its owner.
-pub fn read_password_file(path: &Path) -> Result<String, SecretError> {
-    let found = fs::metadata(path).map_err(|error| unreadable(path, &error.into()))?;
-    if !found.is_file() {
-        return Err(unusable(
-            path,
-            "the path is not a regular file",
-            "specify a file that contains the password",
-        ));
-    }
-    // Allow symlinks and group-readable files, because container platforms mount secrets that way.
-    let (text, _) = read_text(path, 0o027)?;
-    credential(&text).map(str::to_owned).map_err(|error| unreadable(path, &error))
-}
-
-/// Concatenates the PEM files of a client certificate; `None` if there are none.
-/// The key file needs the same permissions as a password file.
-pub fn read_pem(files: &[PathBuf]) -> Result<Option<String>, SecretError> {
-    let read = |path: &PathBuf| {
-        let text = TextReader::PEM.read(path).map_err(|error| unreadable(path, &error))?;
-        if text.contains("PRIVATE KEY-----") {
-            read_password_file(path)
-        } else {
-            Ok(text)
-        }
-    };
-    let pem = files.iter().map(read).collect::<Result<Vec<_>, _>>()?.join("\n");
-    match files.first() {
-        Some(path) if !pem.contains("PRIVATE KEY-----") || !pem.contains("BEGIN CERTIFICATE") => Err(unusable(
-            path,
-            "a certificate or its private key is missing",
-            "provide both in PEM format",
-        )),
-        first => Ok(first.map(|_| pem)),
-    }
 }
 
 /// Returns a secret's password, either from the secret's file or from the password file that it refers to.
@@ -816,95 +570,10 @@ fn password_of(file: &Path, secret: SecretFile) -> Result<String, SecretError> {
     }
 }
 
-/// Reads a small file, and refuses it if its mode has any of the permission bits in `forbidden`.
-fn read_text(path: &Path, forbidden: u32) -> Result<(String, fs::Metadata), SecretError> {
-    let failed = |error: std::io::Error| unreadable(path, &error.into());
-    let file = File::open(path).map_err(failed)?;
-    let found = file.metadata().map_err(failed)?;
-    if found.permissions().mode() & forbidden != 0 {
-        let reason = format!(
-            "users other than the owner can read or change the file (mode {:03o})",
-            found.permissions().mode() & 0o777
-        );
-        let fix = chmod(if forbidden & 0o040 == 0 { "u=r,g=r,o=" } else { "600" }, path);
-        return Err(unusable(path, &reason, fix));
-    }
-    let text = TextReader::SETTINGS
-        .read_from(file)
-        .map_err(|error| unreadable(path, &error))?;
-    Ok((text, found))
-}
-
-fn unreadable(path: &Path, error: &TextError) -> SecretError {
-    unusable(path, &error.to_string(), error.fix())
-}
-
-fn too_large(path: &Path) -> SecretError {
-    unusable(
-        path,
-        "the content exceeds 1 MiB",
-        "shorten it, for example with patterns for table names",
-    )
-}
-
-fn unusable(path: &Path, reason: &str, fix: impl Into<Action>) -> SecretError {
-    SecretError::Unusable {
-        path: path.to_owned(),
-        reason: reason.to_owned(),
-        fix: fix.into(),
-    }
-}
-
-fn chmod(mode: &str, path: &Path) -> Action {
-    Action::shell(format!("chmod {mode} {}", shell_word(&path.display().to_string())))
-}
-
-fn endpoint_denied(name: &str, endpoint: &str) -> SecretError {
-    SecretError::NotFor {
-        name: name.to_owned(),
-        endpoint: endpoint.to_owned(),
-    }
-}
-
-pub fn allows_endpoint(endpoints: &[String], endpoint: &str) -> bool {
-    endpoints.iter().any(|one| parse_endpoint(one).as_deref() == Some(endpoint))
-}
-
-pub fn is_name(name: &str) -> bool {
-    name.len() <= 64
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-}
-
-/// Returns the canonical form of an endpoint: lowercase, with an IPv6 address in brackets.
-pub fn endpoint(host: &str, port: u16) -> String {
-    match host.trim_start_matches('[').trim_end_matches(']').parse::<Ipv6Addr>() {
-        Ok(address) => format!("[{address}]:{port}"),
-        Err(_) => format!("{}:{port}", host.to_ascii_lowercase()),
-    }
-}
-
-/// Reads `HOST:PORT`; `None` if it is something else.
-pub fn parse_endpoint(text: &str) -> Option<String> {
-    let (host, port) = text.trim().rsplit_once(':')?;
-    let is_bare_v6 = host.contains(':') && !host.starts_with('[');
-    let is_host = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '*' | '?'));
-    let port = port.parse::<u16>().ok().filter(|port| *port != 0)?;
-    (is_host && !is_bare_v6).then(|| endpoint(host, port))
-}
-
-/// Quotes `text` as one shell word, so that a job file cannot inject commands into a fix that an operator pastes.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:@%+=,".contains(c));
-    if is_plain {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use peer_replication::diagnostic::ErrorCode;
+
     use super::*;
 
     const ENDPOINT: &str = "10.0.0.1:3306";
