@@ -11,7 +11,7 @@ use peer_cluster::job_table::merge::{hash, table_hash};
 use peer_cluster::job_table::{DatabaseGroup, JobRecord, Register};
 use peer_replication::ids::JobName;
 use peer_replication::job::database::GROUP_PREFIX;
-use peer_replication::job::document::has_same_target;
+use peer_replication::job::document::names_same_target_servers;
 use peer_replication::topology::LastFence;
 
 /// All records that this peer knows, including the tombstones of purged jobs.
@@ -71,7 +71,7 @@ impl TableView {
                 incarnation: claim.incarnation,
                 epoch: claim.epoch,
             };
-            has_same_target(&record.newest_spec()?.1.spec, &own.spec).then(|| (record.name.clone(), fence()))
+            names_same_target_servers(&record.newest_spec()?.1.spec, &own.spec).then(|| (record.name.clone(), fence()))
         };
         self.records().filter_map(last_fence).collect()
     }

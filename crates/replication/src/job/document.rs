@@ -191,7 +191,8 @@ pub fn has_reverse_job(document: &Value, job: &JobName) -> bool {
     document["sink"]["reverse_job"] == job.0
 }
 
-pub fn has_same_target(one: &Value, other: &Value) -> bool {
+/// Whether both jobs list exactly the same servers under `[sink]`, in any order.
+pub fn names_same_target_servers(one: &Value, other: &Value) -> bool {
     let (one, other) = (&one["sink"], &other["sink"]);
     let other_hosts = other["hosts"].as_array().map_or_default(Vec::as_slice);
     match one["hosts"].as_array() {
@@ -332,5 +333,17 @@ mod tests {
             plain_passwords(&mut register),
             [("sink", &mut json!("new")), ("source", &mut json!("hush"))]
         );
+    }
+
+    #[test]
+    fn target_servers_are_the_same_in_any_order() {
+        let is_same = |one, other| names_same_target_servers(&json!({ "sink": one }), &json!({ "sink": other }));
+        let (list, host) = (
+            |hosts: &[&str]| json!({ "hosts": hosts }),
+            |port: u16| json!({ "host": "a", "port": port }),
+        );
+        assert!(is_same(list(&["a", "b"]), list(&["b", "a"])) && is_same(host(1), host(1)));
+        assert!(!is_same(list(&["a", "b"]), list(&["a", "b", "c"])) && !is_same(host(1), host(2)));
+        assert!(!is_same(list(&["a", "b"]), host(1)) && !is_same(host(1), list(&["a", "b"])));
     }
 }
