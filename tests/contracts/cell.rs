@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use mysql_async::prelude::Queryable;
-use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
 use peer_schema::table::TableKind;
 use serde_json::Value;
 
+use super::reference::{Occupancy, Reaction, TableEvent, Tenancy};
 use super::statements::{cause, create_tables, insert};
 use crate::support::cluster::TestCluster;
 use crate::support::servers::{Server, servers};
@@ -136,7 +136,7 @@ impl Cell {
         }
         self.cluster.on_target(&["ALTER TABLE {}.t ADD KEY own (v, id)"]);
         // A table with a column of its own is altered in place.
-        if self.tenancy.decide(self.event) != Reaction::Rebuild {
+        if (self.tenancy.kind, self.event) != (TableKind::Mirror, TableEvent::OnlineChange) {
             self.cluster
                 .on_target(&["ALTER TABLE {}.t ADD note INT", "UPDATE {}.t SET note = 200 + id"]);
         }

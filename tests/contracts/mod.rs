@@ -1,4 +1,4 @@
-//! The decision table of `peer_replication::contract`, cell by cell on real servers, and the evidence for ownership.
+//! The decision table of `peer_replication::planner`, cell by cell on real servers, and the evidence for ownership.
 
 mod cascades;
 mod cell;
@@ -11,43 +11,29 @@ mod topic;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use itertools::iproduct;
-use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
 use peer_schema::table::TableKind;
-use strum::VariantArray;
 
+use self::reference::{Reaction, TableEvent, Tenancy};
 use crate::support::parallel::in_parallel;
 use crate::support::servers::{self, Server};
 
 /// Without `CONTRACT_CELLS`, one cell in this many is tested. That covers every row and every event.
 const SAMPLE_STEP: usize = 7;
 
-/// Returns the rows of the decision table that can occur. A table without a boundary becomes a shared table when it gets another writer.
-fn tenancies() -> Vec<Tenancy> {
-    let occurs = |tenancy: &Tenancy| match tenancy.kind {
-        TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay => tenancy.occupancy == Occupancy::Exclusive,
-        TableKind::TwoWaySlice | TableKind::Topic => tenancy.occupancy != Occupancy::ForeignRows,
-        _ => true,
-    };
-    iproduct!(TableKind::VARIANTS, Occupancy::VARIANTS)
-        .map(|(&kind, &occupancy)| Tenancy { kind, occupancy })
-        .filter(occurs)
-        .collect()
-}
-
 /// Runs the selected cells of some kinds, and compares each reaction that `observe` returns with the table's.
 fn run_cells(is_tested: fn(TableKind) -> bool, observe: fn(Server, Tenancy, TableEvent) -> Reaction) {
     let source = servers::start("cells", &["--loose-innodb_native_foreign_keys=ON"]);
-    let name = |(tenancy, event): &(Tenancy, &TableEvent)| format!("{:?}/{:?}/{event:?}", tenancy.kind, tenancy.occupancy);
-    let cells = iproduct!(tenancies(), TableEvent::VARIANTS).filter(|(tenancy, _)| is_tested(tenancy.kind));
+    let name =
+        |(tenancy, event, _): &(Tenancy, TableEvent, Reaction)| format!("{:?}/{:?}/{event:?}", tenancy.kind, tenancy.occupancy);
+    let cells = reference::cells().into_iter().filter(|(tenancy, ..)| is_tested(tenancy.kind));
     let cells: Vec<_> = match std::env::var("CONTRACT_CELLS") {
         Ok(parts) => cells
             .filter(|cell| parts.split(' ').any(|part| name(cell).contains(part)))
             .collect(),
         Err(_) => cells.step_by(SAMPLE_STEP).collect(),
     };
-    let outcomes = in_parallel(&cells, |cell @ &(tenancy, &event)| {
-        let check = || assert_eq!(observe(source, tenancy, event), tenancy.decide(event));
+    let outcomes = in_parallel(&cells, |cell @ &(tenancy, event, reaction)| {
+        let check = || assert_eq!(observe(source, tenancy, event), reaction);
         catch_unwind(AssertUnwindSafe(check)).map_err(|_| {
             eprintln!("cell {} failed", name(cell));
             name(cell)

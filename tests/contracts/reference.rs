@@ -1,67 +1,103 @@
-//! Generates the tables in `docs/reference/table-kinds.md`.
+//! Reads the decision table from `docs/reference/table-kinds.md`, which the planner's own tests keep up to date.
 
-use std::fmt::Write;
+use peer_schema::table::TableKind;
+use strum::{EnumString, VariantArray};
 
-use itertools::Itertools;
-use peer_replication::contract::{Occupancy, TableEvent};
-use strum::VariantArray;
+const PAGE: &str = include_str!("../../docs/reference/table-kinds.md");
 
-use super::tenancies;
-use crate::project::reference::assert_up_to_date;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString)]
+pub enum Occupancy {
+    #[strum(serialize = "none")]
+    Exclusive,
+    #[strum(serialize = "shards")]
+    Shards,
+    #[strum(serialize = "foreign")]
+    ForeignRows,
+}
 
-const PAGE: &str = "docs/reference/table-kinds.md";
-const MARKER: &str = "<!-- The rest of this page is generated from crates/replication/src/contract/decision.rs. -->\n";
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString)]
+pub enum TableEvent {
+    #[strum(serialize = "safe change")]
+    SafeChange,
+    #[strum(serialize = "unsafe change")]
+    UnsafeChange,
+    #[strum(serialize = "online change")]
+    OnlineChange,
+    #[strum(serialize = "narrowed")]
+    NarrowColumn,
+    #[strum(serialize = "converted")]
+    ConvertColumn,
+    #[strum(serialize = "renamed")]
+    RenameColumn,
+    #[strum(serialize = "dropped")]
+    DropColumn,
+    #[strum(serialize = "lost")]
+    LoseColumn,
+    #[strum(serialize = "key redefined")]
+    RedefineKey,
+    #[strum(serialize = "key rewritten")]
+    RewriteKey,
+    #[strum(serialize = "partition dropped")]
+    DropPartition,
+    #[strum(serialize = "partition exchanged")]
+    ExchangePartition,
+    #[strum(serialize = "`TRUNCATE`")]
+    Truncate,
+    #[strum(serialize = "`DROP`")]
+    DropTable,
+    #[strum(serialize = "`RENAME`")]
+    RenameTable,
+    #[strum(serialize = "unlogged cascade")]
+    Cascade,
+    #[strum(serialize = "key updated")]
+    UpdateKey,
+    #[strum(serialize = "surplus row")]
+    SurplusRow,
+    #[strum(serialize = "rule narrowed")]
+    NarrowRule,
+}
 
-/// Returns the section and the column heading of an event.
-fn heading(event: TableEvent) -> (&'static str, &'static str) {
-    match event {
-        TableEvent::SafeChange => ("Columns", "safe change"),
-        TableEvent::UnsafeChange => ("Columns", "unsafe change"),
-        TableEvent::OnlineChange => ("Columns", "online change"),
-        TableEvent::NarrowColumn => ("Columns", "narrowed"),
-        TableEvent::ConvertColumn => ("Columns", "converted"),
-        TableEvent::RenameColumn => ("Columns", "renamed"),
-        TableEvent::DropColumn => ("Columns", "dropped"),
-        TableEvent::LoseColumn => ("Columns", "lost"),
-        TableEvent::RedefineKey => ("Keys and tables", "key redefined"),
-        TableEvent::RewriteKey => ("Keys and tables", "key rewritten"),
-        TableEvent::DropPartition => ("Keys and tables", "partition dropped"),
-        TableEvent::ExchangePartition => ("Keys and tables", "partition exchanged"),
-        TableEvent::Truncate => ("Keys and tables", "`TRUNCATE`"),
-        TableEvent::DropTable => ("Keys and tables", "`DROP`"),
-        TableEvent::RenameTable => ("Keys and tables", "`RENAME`"),
-        TableEvent::Cascade => ("Rows", "unlogged cascade"),
-        TableEvent::UpdateKey => ("Rows", "key updated"),
-        TableEvent::SurplusRow => ("Rows", "surplus row"),
-        TableEvent::NarrowRule => ("Rows", "rule narrowed"),
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString)]
+#[strum(serialize_all = "lowercase")]
+pub enum Reaction {
+    Apply,
+    Confine,
+    Mark,
+    Skip,
+    Resync,
+    Stage,
+    Rebuild,
+    Stop,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tenancy {
+    pub kind: TableKind,
+    pub occupancy: Occupancy,
+}
+
+/// Returns the cells row by row.
+pub fn cells() -> Vec<(Tenancy, TableEvent, Reaction)> {
+    let mut cells = Vec::new();
+    for section in PAGE.split("\n### ").skip(1) {
+        let fields = |line: &'static str| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>();
+        let mut rows = section.lines().filter(|line| line.starts_with("| ")).map(fields);
+        let headings = rows.next().unwrap();
+        for (number, row) in rows.enumerate() {
+            let tenancy = Tenancy {
+                kind: *TableKind::VARIANTS.iter().find(|kind| kind.to_string() == row[0]).unwrap(),
+                occupancy: row[1].parse().unwrap(),
+            };
+            for (event, reaction) in headings.iter().zip(&row).skip(2) {
+                cells.push((number, (tenancy, event.parse().unwrap(), reaction.parse().unwrap())));
+            }
+        }
     }
+    cells.sort_by_key(|(number, _)| *number);
+    cells.into_iter().map(|(_, cell)| cell).collect()
 }
 
 #[test]
-fn reference_page_shows_the_decision_table() {
-    let text = std::fs::read_to_string(format!("{}/{PAGE}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let mut page = text.split_once(MARKER).unwrap().0.to_owned() + MARKER;
-    for events in TableEvent::VARIANTS.chunk_by(|one, other| heading(*one).0 == heading(*other).0) {
-        let headings = events.iter().map(|event| heading(*event).1).join(" | ");
-        writeln!(
-            page,
-            "\n### {}\n\n| Kind | Other rows | {headings} |\n|{}",
-            heading(events[0]).0,
-            "---|".repeat(events.len() + 2)
-        )
-        .unwrap();
-        for tenancy in tenancies() {
-            let others = match tenancy.occupancy {
-                Occupancy::Exclusive => "none",
-                Occupancy::Shards => "shards",
-                Occupancy::ForeignRows => "foreign",
-            };
-            let reactions = events
-                .iter()
-                .map(|event| format!("{:?}", tenancy.decide(*event)).to_lowercase())
-                .join(" | ");
-            writeln!(page, "| {} | {others} | {reactions} |", tenancy.kind).unwrap();
-        }
-    }
-    assert_up_to_date(PAGE, &page);
+fn page_has_a_cell_for_each_row_and_event() {
+    assert_eq!(cells().len(), 25 * 19);
 }

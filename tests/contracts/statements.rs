@@ -1,7 +1,6 @@
 //! The source tables of a cell, and the statements that cause its event. Each event that removes rows removes row 4 of `t`.
 
-use peer_replication::contract::TableEvent;
-
+use super::reference::TableEvent;
 use crate::support::cluster::TestCluster;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, g INT NOT NULL DEFAULT 1, v VARCHAR(20), n INT";

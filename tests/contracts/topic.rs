@@ -1,10 +1,10 @@
 //! One cell of the decision table with a Kafka target, as a consumer sees it.
 
 use itertools::Itertools;
-use peer_replication::contract::{Occupancy, Reaction, TableEvent, Tenancy};
 use peer_replication::stream::TransactionSet;
 
 use super::cell::{is_settled, read};
+use super::reference::{Occupancy, Reaction, TableEvent, Tenancy};
 use super::statements::{cause, create_tables};
 use crate::advice::printed_fix::PrintedFix;
 use crate::support::broker::Broker;

@@ -176,11 +176,6 @@ fn errors_with_values() -> Vec<Error> {
             statement: value(),
             reason: value(),
         },
-        Error::DdlWaits {
-            gtid: gtid(),
-            statement: value(),
-            kind: "drop",
-        },
         Error::NotSkippable {
             gtid: gtid(),
             statement: value(),

@@ -765,7 +765,7 @@ async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table
     let mut target = fixture.acquire("b").await;
     let copy = &target.progress().copy[0];
     assert_eq!((copy.cursor.as_ref(), copy.rows, copy.is_done), (Some(&high), 2, false));
-    target.table_manager().reset(SchemaId(0)).await.expect("emptied");
+    target.restart_copy(SchemaId(0)).await.expect("emptied");
     assert!(fixture.rows().await.is_empty());
     target.apply_chunk(&chunk).await.expect("applied");
     let last = Chunk {
@@ -777,7 +777,7 @@ async fn copy_resumes_at_its_cursor_and_a_reset_empties_only_an_unfinished_table
     };
     target.apply_chunk(&last).await.expect("applied");
     assert!(target.progress().copy[0].is_done);
-    target.table_manager().reset(SchemaId(0)).await.expect("reset");
+    target.restart_copy(SchemaId(0)).await.expect("reset");
     assert_eq!(fixture.rows().await.len(), 3);
     target.close().await;
     let copy = fixture.acquire("c").await.progress().copy[0].clone();

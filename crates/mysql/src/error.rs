@@ -15,6 +15,7 @@ use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, Diagnostics, Disposition, ErrorCode, Remedy};
 use peer_replication::ids::Epoch;
 use peer_replication::ownership::{FenceRow, LostFence};
+use peer_replication::planner::schema_change_diagnostic;
 use peer_replication::redactable;
 use peer_replication::scope::ORIGIN_FIX;
 use peer_schema::definition::Index;
@@ -156,13 +157,6 @@ pub enum Error {
         /// The job's table that the target lacks, if that is the reason.
         missing_table: Option<Box<TableName>>,
         fix: Action,
-    },
-    /// The `on_ddl` setting requires an operator to decide on this schema change. No part of the change was applied.
-    DdlWaits {
-        gtid: String,
-        statement: Redactable,
-        /// The name of this kind of change in `on_ddl`.
-        kind: &'static str,
     },
     /// An operator skipped a schema change that later rows depend on. No part of it was applied.
     NotSkippable {
@@ -377,9 +371,7 @@ impl Error {
         expected: impl Into<String>,
         fix: impl Into<Action>,
     ) -> Self {
-        let gtid = gtid.as_ref();
-        let object = format!("transaction {gtid} on the source");
-        Self::refused(Diagnostic::new(ErrorCode::NotReplicable, object, found, expected, fix).with_transaction(gtid))
+        Self::refused(Diagnostic::not_replicable(gtid.as_ref(), found, expected, fix))
     }
 
     /// `expected` is the condition under which the job continues.
@@ -400,6 +392,15 @@ impl Error {
             sentence,
             fix,
         )))
+    }
+
+    /// Wraps a stop of the planner.
+    pub(crate) fn stopped(diagnostic: impl Into<Box<Diagnostic>>) -> Self {
+        let diagnostic = diagnostic.into();
+        match diagnostic.code {
+            ErrorCode::Unsuitable => Self::Unsuitable(diagnostic),
+            _ => Self::Refused(diagnostic),
+        }
     }
 
     pub fn refused(fault: Diagnostic) -> Self {
@@ -431,7 +432,6 @@ impl Error {
             | Self::ForeignProgress { .. }
             | Self::DdlFailed { .. }
             | Self::UniqueKeysBlock { .. }
-            | Self::DdlWaits { .. }
             | Self::NotSkippable { .. }
             | Self::BadRow { .. } => Disposition::Fatal,
         }
@@ -664,21 +664,14 @@ impl Error {
                 reason,
                 fix,
                 ..
-            } => schema_change(
+            } => schema_change_diagnostic(
                 ErrorCode::DdlFailed,
                 gtid,
                 statement,
                 &redactable!("failed on the target: {}", reason),
                 fix.clone(),
             ),
-            Self::DdlWaits { gtid, statement, kind } => schema_change(
-                ErrorCode::DdlPaused,
-                gtid,
-                statement,
-                &redactable!("waits: `on_ddl` pauses for {kind}"),
-                Remedy::Approve,
-            ),
-            Self::NotSkippable { gtid, statement, reason } => schema_change(
+            Self::NotSkippable { gtid, statement, reason } => schema_change_diagnostic(
                 ErrorCode::DdlNotSkippable,
                 gtid,
                 statement,
@@ -707,17 +700,6 @@ impl From<Error> for FlowError {
 }
 
 /// Describes what became of a schema change. `outcome` is a predicate.
-pub(crate) fn schema_change(
-    code: ErrorCode,
-    gtid: &str,
-    statement: &Redactable,
-    outcome: &Redactable,
-    fix: impl Into<Action>,
-) -> Diagnostic {
-    let sentence = redactable!("transaction {gtid} on the source, `{}`, {}", statement, outcome);
-    Diagnostic::stating(code, format!("transaction {gtid}"), sentence, fix).with_transaction(gtid)
-}
-
 fn of_server(code: ErrorCode, address: &str, sentence: impl Into<Redactable>, fix: impl Into<Action>) -> Diagnostic {
     Diagnostic::stating(code, format!("database {address}"), sentence, fix).with_server(address)
 }

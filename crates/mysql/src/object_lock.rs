@@ -22,14 +22,17 @@ pub(crate) enum ObjectLock {
 }
 
 impl ObjectLock {
-    /// Takes the lock until the session ends.
+    /// A name has at most 64 characters, and another cluster may run a job of the same name with its own meta schema.
+    pub(crate) fn name(self, meta_schema: &str, job: &JobName) -> String {
+        hex256(format!("objects\n{self}\n{meta_schema}\n{job}").as_bytes())[..60].to_owned()
+    }
+
+    /// Takes the lock until the session releases it or ends.
     ///
     /// # Errors
     /// Another session has held it for `LOCK_WAIT`. That error is transient.
     pub(crate) async fn acquire(self, session: &mut Session, meta_schema: &str, job: &JobName) -> Result<(), Error> {
-        // A name has at most 64 characters, and another cluster may run a job of the same name with its own meta schema.
-        let name = hex256(format!("objects\n{self}\n{meta_schema}\n{job}").as_bytes());
-        if session.get_lock(&name[..60], LOCK_WAIT).await? {
+        if session.get_lock(&self.name(meta_schema, job), LOCK_WAIT).await? {
             return Ok(());
         }
         Err(Error::waiting(

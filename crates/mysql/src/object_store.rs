@@ -132,16 +132,13 @@ impl ObjectRecords {
 }
 
 /// Drops the job's own views that have the name of one of these new tables. The source has dropped such a view earlier in its log,
-/// but objects are reconciled only after the job has applied that part of the log. The job creates no view until the session ends.
+/// but objects are reconciled only after the job has applied that part of the log. The job creates no view until the session releases its lock.
 pub(crate) async fn drop_replaced_views(
     session: &mut Session,
     meta_schema: &str,
     job: &JobName,
-    tables: &[&TableName],
+    tables: &[TableName],
 ) -> Result<(), Error> {
-    if tables.is_empty() {
-        return Ok(());
-    }
     ObjectLock::Schemas.acquire(session, meta_schema, job).await?;
     let mut records = ObjectRecords::read(session, meta_schema, Some(job)).await?;
     for table in tables {
@@ -159,7 +156,7 @@ pub(crate) async fn drop_replaced_views(
 }
 
 /// Must precede a change of the schema's default collation, which a running or interrupted installer would otherwise undo when it
-/// restores the collation that it has saved. The job creates no program until the session ends.
+/// restores the collation that it has saved. The job creates no program until the session releases its lock.
 pub(crate) async fn discard_saved_collation(
     session: &mut Session,
     meta_schema: &str,

@@ -2,14 +2,9 @@
 //!
 //! A suggestion must therefore not break applications or later suggestions. `peer` never runs these statements itself.
 
-use peer_replication::diagnostic::Action;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::Column;
-
-const NAME_CHARS_MAX: usize = 64;
-/// Suffix for the name of the schema that tables are moved to.
-const ASIDE: &str = "_before_peer";
 
 /// The SQL comment that is appended to the statement from [`add_key`]. `INVISIBLE` is deliberately not wrapped in a versioned
 /// comment. An older server would then silently add a visible column, and every `INSERT` without a column list would fail. A
@@ -37,20 +32,6 @@ pub(crate) fn end_prepared(xids: &[String]) -> String {
         "ask the transaction manager for the outcome of each transaction, then run XA COMMIT or XA ROLLBACK with its XID: {}",
         xids.join(" and ")
     )
-}
-
-/// Returns SQL that moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint
-/// names are unique per schema and would collide with those of the new table.
-pub(crate) fn rename_to_backup(table: &TableName) -> Action {
-    let kept: String = table.schema.chars().take(NAME_CHARS_MAX - ASIDE.len()).collect();
-    let schema = format!("{kept}{ASIDE}");
-    let create = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&schema));
-    let rename = format!(
-        "RENAME TABLE {} TO {}",
-        quote::table(table),
-        quote::qualified(&schema, &table.table)
-    );
-    Action::sql(create).then(Action::sql(rename))
 }
 
 #[cfg(test)]
@@ -82,7 +63,7 @@ mod tests {
 
     #[test]
     fn backup_schema_name_fits_limit() {
-        let sql = rename_to_backup(&TableName::new("s".repeat(64), "t"));
+        let sql = peer_replication::diagnostic::Action::rename_to_backup(&TableName::new("s".repeat(64), "t"));
         assert!(
             sql.sentence().contains(&format!("`{}_before_peer`.`t`", "s".repeat(52))),
             "{sql}"

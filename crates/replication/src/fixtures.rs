@@ -28,6 +28,21 @@ pub fn spec(name: &str) -> JobSpec {
     serde_json::from_value(document).expect("a valid job")
 }
 
+/// Returns the table `s.t` with a key `id` and these other `parts`, under a rule with these settings.
+#[cfg(test)]
+pub(crate) fn ruled_table(parts: &str, rule: &str) -> peer_schema::table::TableSchema {
+    use peer_schema::sql::name::TableName;
+    use peer_schema::table::{RowHistory, TableSchema, TargetRole};
+
+    let sql = format!("CREATE TABLE t (id int NOT NULL, {parts}, PRIMARY KEY (id)) DEFAULT CHARSET=latin1");
+    let mut wanted = crate::scope::TableSelector::default();
+    wanted.selection.rules = vec![toml::from_str(&format!("schema = 's'\n{rule}")).unwrap()];
+    let table = TableSchema::defined(TableName::new("s", "t"), (*peer_schema::fixtures::parsed(&sql)).clone());
+    let mut table = crate::scope::with_map(table, &wanted, &[]).unwrap();
+    table.set_contract(TargetRole::Replica, RowHistory::default());
+    table
+}
+
 impl ErrorReport {
     pub fn fatal(code: ErrorCode, text: &str, fix: &str) -> Self {
         Self::new(String::new(), Disposition::Fatal, Diagnostic::stating(code, "job", text, fix))

@@ -19,7 +19,7 @@
 //! | Which server of a site does it use? | [`topology`] |
 //! | Which tables, columns and rows does it replicate? | [`scope`] |
 //! | How are copied rows merged with concurrent changes? | [`copy`], and [`resync`] for a table that already has rows |
-//! | What may it do to a target table? | [`contract`] |
+//! | What does it own in a target table, and what happens to that table? | [`contract`], [`planner`] |
 //! | What does a schema change mean for the target? | [`ddl`] |
 //! | How are items encoded, and how fast may they be sent? | [`wire`], [`link`] |
 //! | Who may write, and which transactions may be combined or run in parallel? | [`ownership`], [`apply`] |
@@ -47,6 +47,7 @@ pub mod job;
 pub mod link;
 pub mod objects;
 pub mod ownership;
+pub mod planner;
 pub mod resync;
 pub mod scope;
 pub mod secret;

@@ -24,7 +24,7 @@ use peer_mysql::source::{session, tables};
 use peer_mysql::topology::{self, ServerSet};
 use peer_mysql::verify::comparison::{self, AwaitCopy, GetApplied, IsRecopied, QuerySource, VerifyArgs};
 use peer_mysql::verify::export;
-use peer_replication::contract::{Reaction, skipped_writes, surplus_reaction};
+use peer_replication::contract::{SurplusRows, skipped_writes, surplus_rows};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};
 use peer_replication::job::database::{DatabaseSpec, address};
@@ -564,8 +564,8 @@ pub(super) async fn begin(
             .flat_map(|before| &before.tables)
             .find(|known| known.source == name && !(known.is_done && known.failure.is_some()));
         let is_copied = copy.iter().all(|row| row.table != table.name || row.is_complete());
-        let extra_rows = match (surplus_reaction(table), table.contract().boundary()) {
-            (Reaction::Skip, _) => ExtraRows::None,
+        let extra_rows = match (surplus_rows(table), table.contract().boundary()) {
+            (SurplusRows::Kept, _) => ExtraRows::None,
             (_, Some(_)) if table.transforms().origin_filter().is_none() => ExtraRows::InFilter,
             _ => ExtraRows::All,
         };

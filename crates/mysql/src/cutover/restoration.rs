@@ -183,8 +183,13 @@ impl Restoration<'_> {
             return Ok(Some(reason.clone()));
         }
         if matches!(part, RelaxedPart::Generated(_)) {
-            let writers = shared::writers_of(self.session, &self.meta, self.job, [].iter(), name).await?;
-            for other in writers.iter().filter_map(|writer| writer.job.as_ref()) {
+            let writers = shared::writers_of(self.session, &self.meta, self.job, std::slice::from_ref(name)).await?;
+            let folds_names = inspect::folds_names(self.session).await?;
+            for (other, _) in writers
+                .values()
+                .flatten()
+                .filter(|(_, table)| folds_names || table.target_name() == name)
+            {
                 if can_write(self.session, &self.meta, other).await? {
                     return Ok(Some(format!("job {} also writes to the table", other.name)));
                 }

@@ -7,7 +7,7 @@ use peer_replication::topology::Purpose;
 
 use crate::error::Error;
 use crate::session::Session;
-use crate::sink::ddl::journal;
+use crate::sink::ownership::journal;
 use crate::sink::ownership::{Meta, fence_row, inherited_rows, progress_store};
 use crate::topology;
 

@@ -270,18 +270,6 @@ impl Flavor {
     pub(crate) fn rejects_legacy_values(self) -> bool {
         !self.server.is_mariadb()
     }
-
-    /// Returns a source table's columns with the types in which this server stores their values.
-    pub(crate) fn stored_columns(self, columns: &[Column]) -> Vec<Column> {
-        let mut columns = columns.to_vec();
-        for column in &mut columns {
-            if column.kind == ColumnKind::Json && !self.has_json_type() {
-                column.kind = ColumnKind::Text { length_bytes: 4 };
-                column.charset = Some("utf8mb4".to_owned());
-            }
-        }
-        columns
-    }
 }
 
 /// The binary log.

@@ -18,7 +18,7 @@ use peer_replication::text::format_time;
 use peer_schema::definition::TableDefinition;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, TableKind, TableSchema};
+use peer_schema::table::{Column, TableAttributes, TableSchema};
 
 use crate::credentials;
 use crate::error::Error;
@@ -198,7 +198,7 @@ fn facts(table: &TableSchema, spec: &JobSpec, collation: Option<String>) -> Tabl
     TableFacts {
         source: table.name.clone(),
         target: table.target_name().clone(),
-        kind: TableKind::from_rule(table, spec.target_role()),
+        kind: TableAttributes::from_rule(table, spec.target_role()).kind(),
         columns: on_target.columns.clone(),
         collation,
         schema_collation: table.schema_collation.clone(),

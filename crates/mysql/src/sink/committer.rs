@@ -27,6 +27,8 @@ pub(super) const LOCK_ATTEMPTS: u32 = 5;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Idle time after which the main connection is closed. Opening it again delays the next transaction by a login and a commit.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+/// The same for the session of the last schema change.
+const SPARE_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// What a transaction writes to peer's own tables.
 #[derive(Debug)]
@@ -99,6 +101,7 @@ impl Committer {
 
     /// Closes the main connection if it has been idle for a while. No transaction may be open.
     pub(super) async fn close_idle(&mut self) -> Result<(), Error> {
+        self.owner.close_spare_session(SPARE_IDLE_MAX).await?;
         match self.session.take_if(|session| session.idle_time() > IDLE_MAX) {
             Some(session) => self.owner.close_session(session.into_session()).await,
             None => Ok(()),
@@ -286,7 +289,9 @@ impl Committer {
     }
 
     /// Closes the connection that writes rows. The caller may still release the owner.
-    pub(crate) async fn close(self) -> Owner {
+    pub(crate) async fn close(mut self) -> Owner {
+        // If this fails, the next owner finds that the session has ended.
+        drop(self.owner.close_spare_session(Duration::ZERO).await);
         if let Some(session) = self.session {
             session.close().await;
         }

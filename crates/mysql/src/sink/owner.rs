@@ -5,12 +5,14 @@
 //! borrowed from a pool, and hold no lock when they are returned.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crate::sink::ownership::inherited_rows;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use peer_replication::job::database::address;
 use peer_replication::ownership::{AcquireRequest, FenceRow};
+use peer_replication::planner::TargetSettings;
 use peer_replication::stream::Origin;
 use peer_replication::topology::ServerRole;
 use peer_schema::quote;
@@ -48,6 +50,8 @@ pub struct Owner {
     inherited_at: Option<Epoch>,
     /// The origin that the sessions attach to their DDL statements. It is the local origin if the job has no loop guard.
     origin: Origin,
+    /// The session of the last schema change, and the time at which that ended.
+    spare_session: Option<(Session, Instant)>,
 }
 
 impl Owner {
@@ -79,6 +83,7 @@ impl Owner {
             epoch,
             previous_crashes,
             inherited_at,
+            spare_session: None,
             origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
         })
     }
@@ -134,6 +139,10 @@ impl Owner {
         }
     }
 
+    pub(crate) fn default_settings(&self) -> TargetSettings {
+        TargetSettings::new(self.job.clone(), self.flavor.server(), self.target_role())
+    }
+
     pub(crate) fn target_role(&self) -> TargetRole {
         self.target.sink().target_role()
     }
@@ -176,6 +185,7 @@ impl Owner {
     }
 
     pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
+        self.close_spare_session(Duration::ZERO).await?;
         let mut session = ApplySession::connect(self.database()).await?;
         session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
@@ -183,6 +193,7 @@ impl Owner {
     }
 
     pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
+        self.close_spare_session(Duration::ZERO).await?;
         let mut session = Session::connect_for_rows(self.database()).await?;
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
@@ -203,11 +214,31 @@ impl Owner {
     /// Opens the session that applies a schema change from the source. A job has only one such session, so any left by an earlier
     /// owner is killed.
     pub(crate) async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
-        let mut session = self.connect_for_ddl().await?;
-        ddl_session::lock(&mut session, &mut *self.control().await?, &self.meta, &self.job).await?;
+        let mut session = if let Some((session, _)) = self.spare_session.take() {
+            session
+        } else {
+            let mut session = self.connect_for_ddl().await?;
+            ddl_session::lock(&mut session, &mut *self.control().await?, &self.meta, &self.job).await?;
+            session
+        };
+        session.set_origin(self.origin.clone());
+        session.reread_secret(self.database())?;
         match self.fence().await?.map(|row| row.epoch) {
             Some(found) if found == self.epoch => Ok(session),
             found => Err(Error::FenceLost { held: self.epoch, found }),
+        }
+    }
+
+    /// Keeps a session from `connect_for_schema_change` for the next statement of a migration, until its connection is needed.
+    pub(crate) fn keep_for_schema_change(&mut self, session: Session) {
+        self.spare_session = Some((session, Instant::now()));
+    }
+
+    /// Closes that session if it has been idle for this long.
+    pub(crate) async fn close_spare_session(&mut self, idle_min: Duration) -> Result<(), Error> {
+        match self.spare_session.take_if(|(_, since)| since.elapsed() >= idle_min) {
+            Some((session, _)) => self.close_session(session).await,
+            None => Ok(()),
         }
     }
 

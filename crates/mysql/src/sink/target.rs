@@ -11,9 +11,10 @@ use std::sync::atomic::AtomicUsize;
 use peer_replication::apply::Group;
 use peer_replication::ids::Seq;
 use peer_replication::ownership::AcquireRequest;
-use peer_replication::stream::{Chunk, CopyPlan, CopyRow, Origin, Progress, ScopeChange};
+use peer_replication::planner::DdlRequest;
+use peer_replication::stream::{Chunk, CopyPlan, CopyRow, Ddl, ListEdit, Origin, Progress, ScopeChange};
 use peer_schema::row::Change;
-use peer_schema::sql::name::TableName;
+use peer_schema::table::{SchemaId, TableSchema};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
@@ -21,8 +22,8 @@ use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::committer::Committer;
 use crate::sink::conflicts::resolver::{ConflictResolver, ConflictState};
 use crate::sink::ddl::online_changes::{OnlineChangeState, OnlineChanges};
-use crate::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
-use crate::sink::ddl::scope_run;
+use crate::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes};
+use crate::sink::ddl::{copy_events, schema_change, table_set};
 use crate::sink::owner::Owner;
 use crate::sink::table_manager::TableManager;
 use crate::sink::target_server::TargetSpec;
@@ -139,13 +140,13 @@ impl Target {
 
     /// Empties or recreates the tables whose copy requires it. Nothing may be in flight.
     pub(super) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
-        scope_run::clear_tables(&mut self.committer, &mut self.tables, stop).await
+        copy_events::clear_tables(&mut self.committer, &mut self.tables, stop).await
     }
 
     /// Commits a change to the set of replicated tables. Nothing may be in flight.
     pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
         self.online_changes().remove_all().await?;
-        scope_run::run(change, &mut self.committer, &mut self.tables).await
+        table_set::update(change, &mut self.committer, &mut self.tables).await
     }
 
     pub fn queue(&self) -> &CommitQueue {
@@ -164,11 +165,32 @@ impl Target {
 
     /// Creates the tables, then commits `first`, the job's first progress, with a copy row for each table of `copy`.
     pub async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<Seq, Error> {
-        let names: Vec<TableName> = first.tables.iter().map(|table| table.name.clone()).collect();
-        let created = self.tables_created();
-        let seq = self.table_manager().start(first, copy, &created).await?;
-        drop_plain_indexes(&names, &mut self.committer).await?;
-        Ok(seq)
+        table_set::start(
+            first,
+            copy,
+            &mut self.committer,
+            &mut self.tables,
+            Arc::clone(&self.tables_created),
+        )
+        .await
+    }
+
+    /// Makes a table's copy begin again. Nothing may be in flight.
+    pub async fn restart_copy(&mut self, id: SchemaId) -> Result<Seq, Error> {
+        copy_events::restart(id, &mut self.committer, &self.tables).await
+    }
+
+    /// Replaces the table at this position with its complete staging table. Nothing may be in flight.
+    pub(super) async fn end_staging(&mut self, position: usize) -> Result<(), Error> {
+        self.close_spare_connections().await?;
+        self.online_changes().interrupt_counts().await?;
+        copy_events::end_staging(position, &mut self.committer, &self.tables).await
+    }
+
+    /// See `schema_change::run`.
+    pub(super) async fn change_schema(&mut self, ddl: &Ddl, request: &DdlRequest) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+        let settings = self.tables.settings(self.committer.owner());
+        schema_change::run(ddl, request, settings, &mut self.committer).await
     }
 
     /// Commits a group of whole transactions. Nothing may be in flight.

@@ -15,11 +15,12 @@ use peer_replication::apply::{
 use peer_replication::contract::protects_outside_rows;
 use peer_replication::ddl::DdlPolicy;
 use peer_replication::job::{ExistingTable, MysqlSink};
+use peer_replication::planner::TargetSettings;
 use peer_replication::scope::{AllowedSchemas, ProtectedSchemas};
 use peer_replication::stream::{Progress, RebuildPhase, TxnPart};
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{Column, RowHistory, SchemaId, TableKind, TableSchema};
+use peer_schema::table::{Column, RowHistory, SchemaId, TableAttributes, TableSchema};
 use tracing::warn;
 
 use crate::error::Error;
@@ -60,7 +61,7 @@ pub(crate) struct TargetTable {
     pub accepts_other_values: bool,
     /// LOAD DATA has stored every row of this table's chunks so far.
     pub is_loadable: bool,
-    pub kind: TableKind,
+    pub attributes: TableAttributes,
     /// The keys of all tables of the job.
     pub cascade_keys: Arc<CascadeKeys>,
     /// While the table is resynchronized: the condition for the rows outside its boundary. The source may change a row that the
@@ -251,22 +252,18 @@ impl TargetTables {
         }
     }
 
-    /// Returns how tables that already have rows before their copy are handled.
-    pub(crate) fn existing_table(&self) -> ExistingTable {
-        self.existing_table
-    }
-
-    /// Returns what the job's settings say about rows that it finds on the target.
-    pub(crate) fn existing_rows(&self) -> &RowHistory {
-        &self.existing_rows
+    pub(crate) fn settings(&self, owner: &Owner) -> TargetSettings {
+        TargetSettings {
+            on_ddl: self.on_ddl.clone(),
+            existing_table: self.existing_table,
+            existing_rows: self.existing_rows.clone(),
+            protected: self.protected.clone(),
+            ..owner.default_settings()
+        }
     }
 
     pub(crate) fn drops_triggers(&self) -> bool {
         self.drops_triggers
-    }
-
-    pub(crate) fn on_ddl(&self) -> &DdlPolicy {
-        &self.on_ddl
     }
 
     /// Adopts the settings of a stream.
@@ -380,11 +377,12 @@ impl TargetTables {
 
     /// Derives the cascading keys again, after tables have been added, changed or removed.
     fn link_cascades(&mut self) {
-        let kinds = (0..)
+        let attributes = (0..)
             .map(SchemaId)
             .zip(&self.tables)
-            .filter_map(|(id, table)| Some((id, table.as_ref()?.kind)));
-        let keys = Arc::new(CascadeKeys::new(&self.folding, kinds.collect()).accepting_other_values(self.accepts_other_values));
+            .filter_map(|(id, table)| Some((id, table.as_ref()?.attributes)));
+        let keys =
+            Arc::new(CascadeKeys::new(&self.folding, attributes.collect()).accepting_other_values(self.accepts_other_values));
         for table in self.tables.iter_mut().flatten() {
             table.cascade_keys = Arc::clone(&keys);
         }
@@ -392,7 +390,7 @@ impl TargetTables {
 
     /// Adds a table. `unique` lists the unique keys on the target, which may differ from the source's.
     fn insert(&mut self, id: SchemaId, table: &TableSchema, unique: &UniqueIndexNames, flavor: Flavor) -> Result<(), Error> {
-        let kind = table.contract().kind();
+        let attributes = TableAttributes::of(table);
         let mut table = table.on_target().into_owned();
         self.protected
             .check_writable(&table.name)
@@ -411,7 +409,7 @@ impl TargetTables {
             is_loadable: generated.is_none(),
             generated,
             accepts_other_values: self.accepts_other_values,
-            kind,
+            attributes,
             cascade_keys: Arc::default(),
             outside_rows: None,
             rebuild: None,

@@ -10,11 +10,10 @@ use peer_schema::definition::{DataType, ForeignKey, ReferenceAction};
 use peer_schema::row::{Change, Row, RowError};
 use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::target_table::staging_name;
-use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableKind, TableSchema};
+use peer_schema::table::{Column, ColumnKind, SchemaId, Storage, TableAttributes, TableKind, TableSchema};
 
 use crate::apply::group_tables::{GroupTable, GroupTables};
 use crate::apply::net_effect::TableEffect;
-use crate::contract::{Reaction, TableEvent, Tenancy};
 
 /// The new value of each updated column, by ordinal; `None` is NULL.
 pub type NewValues = BTreeMap<usize, Option<Vec<u8>>>;
@@ -25,7 +24,7 @@ pub struct CascadeKeys {
     /// The keys that reference each table, in the order in which InnoDB follows them.
     by_parent: HashMap<SchemaId, Vec<Reference>>,
     /// The recorded kind of each table.
-    kinds: HashMap<SchemaId, TableKind>,
+    attributes: HashMap<SchemaId, TableAttributes>,
     /// The connected component of each table in the graph of keys, named after its first table.
     components: HashMap<SchemaId, SchemaId>,
     /// Whether a cascade may change the values of a child's stored generated columns.
@@ -61,7 +60,7 @@ pub struct CascadeStep<'a> {
 
 impl CascadeKeys {
     /// `tables` holds the recorded definitions, with the target's names.
-    pub fn new(tables: &GroupTables, kinds: HashMap<SchemaId, TableKind>) -> Self {
+    pub fn new(tables: &GroupTables, attributes: HashMap<SchemaId, TableAttributes>) -> Self {
         let tables = tables.in_order();
         let by_name: HashMap<&TableName, _> = tables.iter().map(|entry| (&entry.1.schema.name, entry)).collect();
         let mut by_parent: HashMap<SchemaId, Vec<Reference>> = HashMap::new();
@@ -81,7 +80,7 @@ impl CascadeKeys {
         let components = connected_components(&tables, by_parent.values().flatten());
         Self {
             by_parent,
-            kinds,
+            attributes,
             components,
             accepts_other_values: false,
         }
@@ -123,8 +122,8 @@ impl CascadeKeys {
 
     /// Returns the kind of a step's table if its contract does not let a cascade change its rows.
     pub fn forbidding_kind(&self, step: &CascadeStep<'_>) -> Option<TableKind> {
-        let kind = *self.kinds.get(&step.impact.table)?;
-        (Tenancy::exclusive(kind).decide(TableEvent::Cascade) != Reaction::Apply).then_some(kind)
+        let attributes = self.attributes.get(&step.impact.table)?;
+        (!attributes.mirrors_source()).then(|| attributes.kind())
     }
 
     /// Returns the cascading keys of a table that can be followed, each with the table that holds its parent rows.

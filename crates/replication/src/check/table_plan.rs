@@ -3,7 +3,7 @@
 //! Built by a peer that can reach the source (`peer_mysql::stages::prerequisites`), and sent as JSON to the peer that runs the
 //! command.
 
-use peer_schema::table::{ColumnRole, Mask, TableKind, TableSchema, TargetColumn, TargetRole};
+use peer_schema::table::{ColumnRole, Mask, TableAttributes, TableKind, TableSchema, TargetColumn, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use crate::check::overlap::JobTableInfo;
@@ -111,7 +111,7 @@ impl TablePlan {
             });
         Self {
             source: table.name.to_string(),
-            kind: TableKind::from_rule(table, target),
+            kind: TableAttributes::from_rule(table, target).kind(),
             topic: None,
             target: map.map_or(&table.name, |map| &map.to).to_string(),
             columns: columns.collect(),

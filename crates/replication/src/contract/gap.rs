@@ -3,23 +3,22 @@
 //! A table has a gap if the job takes its definition from the source instead of the log, and so skips its changes up to that moment.
 
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{TableKind, TableSchema};
-
-use super::decision::{Reaction, TableEvent, Tenancy};
+use peer_schema::table::{DeletedRows, OwnedRows, TableAttributes, TableSchema};
 
 /// Whether a resynchronization leaves the table with the same rows as the changes that it replaces.
-pub fn holds_only_current_rows(table: &TableSchema) -> bool {
-    Tenancy::exclusive(table.contract().kind()).decide(TableEvent::SurplusRow) == Reaction::Apply
+pub(crate) fn holds_only_current_rows(table: &TableSchema) -> bool {
+    TableAttributes::of(table).surplus_rows() == DeletedRows::Removed
 }
 
 /// Whether a table that a statement brings into the job is resynchronized from empty. A copy ignores the changes to rows that it has not
 /// reached, so an archive would miss those that are deleted first. A shared archive cannot do so without overwriting others' rows.
 pub fn enters_by_resync(table: &TableSchema) -> bool {
-    matches!(table.contract().kind(), TableKind::Archive | TableKind::SoftDeleteArchive)
+    let attributes = TableAttributes::of(table);
+    attributes.deleted_rows != DeletedRows::Removed && attributes.owned_rows != OwnedRows::ByKey
 }
 
 /// Returns those of `tables` that miss changes if `name` has a gap: that table, and all that its cascades reach.
-pub fn affected_by_gap<'a>(tables: &'a [TableSchema], name: &TableName) -> Vec<&'a TableSchema> {
+pub(crate) fn affected_by_gap<'a>(tables: &'a [TableSchema], name: &TableName) -> Vec<&'a TableSchema> {
     let mut affected: Vec<&TableSchema> = tables.iter().filter(|table| table.name == *name).collect();
     let mut visited = 0;
     while let Some(&parent) = affected.get(visited) {

@@ -1,18 +1,18 @@
-//! What a table's [`Contract`](peer_schema::table::Contract) permits (docs/algorithms/contracts.md).
+//! What a job owns in a target table under its [`Contract`](peer_schema::table::Contract) (docs/algorithms/contracts.md).
 //!
-//! Everything that deletes rows, drops columns or replaces a table asks [`Tenancy::decide`].
+//! [`planner`](crate::planner) decides what may happen to the table.
 
-mod decision;
-mod definition;
-#[cfg(test)]
-mod definition_tests;
+mod foreign_parts;
 mod gap;
+mod row_set;
 mod rows;
 
-pub use decision::{Occupancy, Reaction, TableEvent, Tenancy};
-pub use definition::{ColumnConflict, ExpectedTable, OtherShard, Reconciliation};
-pub use gap::{affected_by_gap, enters_by_resync, holds_only_current_rows};
+pub(crate) use foreign_parts::ForeignParts;
+pub use gap::enters_by_resync;
+pub(crate) use gap::{affected_by_gap, holds_only_current_rows};
+pub use row_set::{Filler, RowSet};
 pub use rows::{
-    ForeignParts, changed_filter, has_key_of, is_bounded_by_condition, key_event, missed_key_event, owned_rows, owns_rows_by_key,
-    protects_outside_rows, repeats_cascades, skipped_writes, surplus_reaction,
+    SurplusRows, changed_filter, is_bounded_by_condition, owns_rows_by_key, protects_outside_rows, repeats_cascades,
+    skipped_writes, surplus_rows,
 };
+pub(crate) use rows::{keeps_values, owned_rows};

@@ -7,8 +7,8 @@ use peer_schema::definition::compare::matching_check;
 use peer_schema::definition::{DdlSession, TableDefinition};
 use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::{Column, ColumnKind, TableSchema, reshape};
+use peer_schema::table::{TableAttributes, TargetRole};
 
-use crate::contract::{Reaction, TableEvent, Tenancy};
 use crate::ddl::online_change::swap_intent;
 use crate::ddl::takeover::definition_hash;
 use crate::stream::transaction_set::SourceId;
@@ -36,8 +36,8 @@ impl<'a> RunningChange<'a> {
                 continue;
             };
             let is_complete = progress.copy.iter().all(|row| row.table != *name || row.is_complete());
-            let reaction = Tenancy::exclusive(table.contract().kind()).decide(TableEvent::OnlineChange);
-            if is_complete && !table.state.is_staged && reaction == Reaction::Rebuild {
+            let attributes = TableAttributes::of(table);
+            if is_complete && !table.state.is_staged && attributes.mirrors_source() && attributes.target == TargetRole::Replica {
                 changes.push(Self { ghost, table });
             }
         }

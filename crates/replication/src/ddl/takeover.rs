@@ -1,6 +1,6 @@
 //! Whether an interrupted schema change must still be run, has completed, or has an unknown outcome (docs/algorithms/ddl.md).
 //!
-//! `peer_mysql::sink::ddl::alteration` passes in the journal of earlier attempts and the table's current definition. Definitions
+//! The planner passes in the journal of earlier attempts and the table's current definition. Definitions
 //! are compared by hash. Apart from the job, only an operator is expected to change the table, either to fix the cause of a
 //! rejected statement or to apply the change by hand.
 
@@ -8,6 +8,8 @@ use std::collections::HashSet;
 
 use peer_schema::definition::{IndexOrigin, ServerVersion, TableChange, TableDefinition};
 use peer_schema::stable_hash::hex256;
+
+use crate::diagnostic::redactable::Redactable;
 
 /// Returns the hash by which the journal recognizes a definition. The AUTO_INCREMENT counter and the server's version are not part of it.
 pub fn definition_hash(definition: &TableDefinition) -> String {
@@ -85,6 +87,14 @@ pub enum Attempt {
     Refused {
         before: String,
     },
+}
+
+/// A schema change that was started but not marked as done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalEntry {
+    pub gtid: String,
+    pub statement: Redactable,
+    pub attempt: Attempt,
 }
 
 impl Attempt {

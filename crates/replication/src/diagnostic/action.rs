@@ -184,6 +184,22 @@ impl Action {
         Self::sql(format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(table)))
     }
 
+    /// Moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint names are unique per
+    /// schema and would collide with those of the new table.
+    pub fn rename_to_backup(table: &TableName) -> Self {
+        const NAME_CHARS_MAX: usize = 64;
+        const SUFFIX: &str = "_before_peer";
+        let kept: String = table.schema.chars().take(NAME_CHARS_MAX - SUFFIX.len()).collect();
+        let schema = format!("{kept}{SUFFIX}");
+        let create = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&schema));
+        let rename = format!(
+            "RENAME TABLE {} TO {}",
+            quote::table(table),
+            quote::qualified(&schema, &table.table)
+        );
+        Self::sql(create).then(Self::sql(rename))
+    }
+
     pub(crate) fn new(parts: ActionParts) -> Self {
         Self(Box::new(parts))
     }

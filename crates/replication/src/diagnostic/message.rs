@@ -104,6 +104,12 @@ impl Diagnostic {
         }
     }
 
+    /// Creates the failure for a source transaction that the job cannot repeat.
+    pub fn not_replicable(gtid: &str, found: impl Into<Redactable>, expected: impl Into<String>, fix: impl Into<Action>) -> Self {
+        let object = format!("transaction {gtid} on the source");
+        Self::new(ErrorCode::NotReplicable, object, found, expected, fix).with_transaction(gtid)
+    }
+
     /// Creates a failure from a sentence that can be understood without the heading `object`.
     pub fn stating(code: ErrorCode, object: impl Into<String>, sentence: impl Into<Redactable>, fix: impl Into<Action>) -> Self {
         Self {

@@ -12,9 +12,11 @@ use peer_schema::row::constant::encode;
 use peer_schema::row::image::{PartialRow, bitmap};
 use peer_schema::row::{Change, Row, RowError, RowLayout};
 use peer_schema::table::target_table::added_column;
-use peer_schema::table::{ColumnRole, RowKind, TableKind, TableSchema, TargetColumn, TargetRole, timestamp_bytes};
+use peer_schema::table::{
+    ColumnRole, DeletedRows, RowKind, TableAttributes, TableSchema, TargetColumn, TargetRole, timestamp_bytes,
+};
 
-use crate::contract::{Reaction, TableEvent, Tenancy, repeats_cascades};
+use crate::contract::repeats_cascades;
 use crate::scope::masking::{ColumnMask, MaskKeys};
 
 /// A change that cannot be converted for the target. No part of its transaction may be emitted, and an operator must intervene.
@@ -103,7 +105,7 @@ impl Projection {
         if is_same && map.skip.is_empty() && map.filter.is_none() {
             return Ok(None);
         }
-        let on_key_update = Tenancy::exclusive(TableKind::from_rule(table, TargetRole::Replica)).decide(TableEvent::UpdateKey);
+        let marks_old_keys = TableAttributes::from_rule(table, TargetRole::Replica).surplus_rows() == DeletedRows::Marked;
         let columns = map.target_columns().map(|column| ProjectedColumn::new(column, table, keys));
         Ok(Some(Self {
             source: RowLayout::new(table),
@@ -113,7 +115,7 @@ impl Projection {
             marked_key: table
                 .key
                 .as_ref()
-                .filter(|_| on_key_update == Reaction::Mark)
+                .filter(|_| marks_old_keys)
                 .map(|key| key.columns.clone())
                 .unwrap_or_default(),
             filter: map.filter.as_ref().map(|text| RowFilter::new(text, table)).transpose()?,

@@ -9,7 +9,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::contract::{Reaction, surplus_reaction};
+use crate::contract::{SurplusRows, surplus_rows};
 use crate::scope::job_scope::{JobScope, ScopeEffect};
 use crate::stream::catalog::Catalog;
 use crate::stream::fingerprint::Fingerprint;
@@ -116,7 +116,7 @@ impl ScopeChange {
     /// Returns the progress after the change is committed. `copy` has one row for each table to be copied, in the same order.
     pub fn progress_after(&self, mut progress: Progress, copy: Vec<CopyRow>) -> Progress {
         if let Some(mut restart) = self.restart.clone() {
-            let is_mirror = |table: &&TableSchema| surplus_reaction(table) == Reaction::Apply;
+            let is_mirror = |table: &&TableSchema| surplus_rows(table) == SurplusRows::Deleted;
             let abandoned = progress.tables.iter().filter(|table| self.abandons(&table.name));
             restart.catalog.set_abandoned(&progress.catalog, abandoned.filter(is_mirror));
             progress = Progress {

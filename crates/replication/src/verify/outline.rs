@@ -8,7 +8,7 @@ use peer_schema::definition::{
 };
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::{column_difference, keep_wider_columns};
-use peer_schema::table::{Column, ColumnRole, TableKind, TableSchema, target_table};
+use peer_schema::table::{Column, ColumnRole, TableAttributes, TableSchema, target_table};
 use serde::{Deserialize, Serialize};
 
 /// A table as a server has it now.
@@ -173,8 +173,5 @@ fn is_harmless(difference: &DefinitionDifference, table: &TableSchema) -> bool {
 }
 
 fn may_have_other_rows(table: &TableSchema) -> bool {
-    !matches!(
-        table.contract().kind(),
-        TableKind::Mirror | TableKind::PartialMirror | TableKind::TwoWay
-    )
+    !TableAttributes::of(table).excludes_other_writers()
 }

@@ -7,6 +7,7 @@
 //! provided that an insert can omit them.
 
 use crate::definition::index::Index;
+use crate::definition::server::ServerVersion;
 use crate::definition::{ColumnDefinition, DataType, TableDefinition};
 use crate::sql::name::{has_name, is_same_name};
 use crate::table::contract::TableKind;
@@ -230,6 +231,18 @@ pub fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Returns a source table's columns with the types in which `server` stores their values. MariaDB has no JSON type.
+pub fn stored_columns(columns: &[Column], server: ServerVersion) -> Vec<Column> {
+    let mut columns = columns.to_vec();
+    for column in &mut columns {
+        if column.kind == ColumnKind::Json && server.is_mariadb() {
+            column.kind = ColumnKind::Text { length_bytes: 4 };
+            column.charset = Some("utf8mb4".to_owned());
+        }
+    }
+    columns
 }
 
 /// Returns `found` in the order of `wanted`, unless a table of this kind must have that order. Shards may order their columns

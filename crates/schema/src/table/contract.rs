@@ -1,10 +1,10 @@
 //! What a job owns in a target table (docs/algorithms/contracts.md).
 //!
-//! A sink records the contract with the table's definition. `peer_replication::contract` decides what it permits.
+//! A sink records the contract with the table's definition. `peer_replication::planner` decides what it permits.
 
 use serde::{Deserialize, Serialize};
 
-/// How the rows of a target table relate to those of its source table.
+/// The name of a combination of `TableAttributes`, which users see.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display, strum::VariantArray,
 )]

@@ -11,6 +11,7 @@ mod serialization;
 pub mod target_table;
 pub(crate) mod transform;
 
+pub use classification::{DeletedRows, OwnedRows, TableAttributes};
 pub use contract::{Contract, RowHistory, RowProvenance, TableKind, TargetRole};
 pub use mapping::{MappedColumn, RowKind, TableMap, TargetColumn};
 pub use recomputation::{add_inputs, is_computable};

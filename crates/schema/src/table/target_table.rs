@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::definition::column::ColumnDefinition;
 use crate::definition::safety::unportable_columns;
 use crate::definition::server::ServerVersion;
-use crate::definition::{TableDefinition, Unsupported};
+use crate::definition::{TableDefinition, Unsupported, for_target};
 use crate::sql::name::{TableName, has_name, helper_stem, is_same_name};
 use crate::stable_hash::hash64;
 use crate::table::contract::{Contract, RowHistory, RowProvenance, TargetRole};
@@ -224,6 +224,11 @@ impl TableSchema {
             table.map_columns(map);
         }
         Cow::Owned(table)
+    }
+
+    /// Returns the definition that a target table has on `server`.
+    pub fn translated(&self, server: ServerVersion) -> TableDefinition {
+        for_target(&self.definition, &self.name.table, server).table
     }
 
     /// Replaces the source's columns and key with the target's. The definition is already the target's.

@@ -3,16 +3,14 @@
 use peer_flow::byte_channel::SizedItem;
 use peer_flow::error::FlowError;
 use peer_flow::sink::{ItemReceiver, ReceivedItem};
-use peer_replication::stream::{Chunk, Item, ProgressEdit, ResyncStep, StepContent, TransactionSet};
+use peer_replication::stream::{Chunk, Item, ResyncStep, StepContent, TransactionSet};
 use peer_schema::table::{SchemaId, TableSchema};
 use tracing::info;
 
 use crate::schema::inspect::TABLES_PER_BATCH;
+use crate::sink::applier::comparer::Comparer;
 use crate::sink::applier::pipeline::ApplyPipeline;
-use crate::sink::ddl::staging;
-use crate::sink::resync::comparer::Comparer;
 use crate::sink::rows::chunk_rows;
-use crate::sink::tables::triggers;
 use crate::sink::writer::commit_queue::Work;
 
 /// For a chunk up to this size, a commit of its own would cost more than its rows (an estimate).
@@ -121,7 +119,7 @@ pub(super) async fn reset(pipeline: &mut ApplyPipeline<'_>, id: SchemaId) -> Res
     pipeline.target().conflict_state().stale().forget(id);
     let at = pipeline.target().committer().committed().copy_at(id)?;
     let was_compared = pipeline.progress().copy[at].is_compared();
-    let seq = pipeline.target().table_manager().reset(id).await?;
+    let seq = pipeline.target().restart_copy(id).await?;
     if !was_compared && pipeline.target().committer().committed().resyncing(id).is_some() {
         // The source task learns from the next subscription that it must send digests.
         pipeline.target().conflict_state().stale().invalidate();
@@ -143,32 +141,10 @@ pub(super) async fn swap_staged_tables(pipeline: &mut ApplyPipeline<'_>) -> Resu
         else {
             return Ok(());
         };
-        let mut table = progress.tables[at].clone();
-        let mut edit = ProgressEdit::new(progress);
-        let staged = table.clone();
-        table.state.is_staged = false;
-        table.state.foreign_indexes.clear();
-        table.state.replaced_rows = None;
-        table.state.replaced_definition = None;
-        table.amend_contract(|history| history.former_conditions.clear());
-        edit.tables.set(&progress.tables, Some(at), table);
-        pipeline.target().close_spare_connections().await?;
-        pipeline.target().online_changes().interrupt_counts().await?;
-        let drops_triggers = pipeline.target().tables().drops_triggers();
-        let owner = pipeline.target().committer().owner();
-        triggers::check(owner, &[staged.target_name().clone()], drops_triggers).await?;
-        let meta = owner.meta().clone();
-        let mut session = owner.connect_for_schema_change().await?;
-        pipeline
-            .with_heartbeats(Box::pin(staging::swap(&mut session, &meta, &staged)))
-            .await??;
-        let committer = pipeline.target().committer();
-        let mut next = committer.committed().next();
-        next.edit = Some(Box::new(edit));
-        committer.commit(&[], next, 0).await?;
-        committer.owner().close_session(session).await?;
+        let table = progress.tables[at].target_name().clone();
+        Box::pin(pipeline.target().end_staging(at)).await?;
         pipeline.refresh_tables(&[at]).await?;
-        info!(table = %staged.target_name(), "the new copy has replaced the table");
+        info!(%table, "the new copy has replaced the table");
     }
 }
 

@@ -7,6 +7,7 @@
 //! dropped, and the next stream sends it again.
 
 mod chunks;
+mod comparer;
 mod maintenance;
 mod pipeline;
 mod schema_changes;
@@ -23,8 +24,8 @@ use peer_schema::table::{SchemaId, TableSchema};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::sink::applier::comparer::Comparer;
 use crate::sink::applier::pipeline::{ApplyEvent, ApplyPipeline};
-use crate::sink::resync::comparer::Comparer;
 use crate::sink::tables::events;
 use crate::sink::target::{Target, TargetEvent};
 

@@ -3,8 +3,10 @@
 use peer_flow::error::FlowError;
 use peer_replication::ddl::DdlAction;
 use peer_replication::ddl::takeover::ApprovalReason;
+use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::Seq;
 use peer_replication::job::skip::ddl_without_effect;
+use peer_replication::planner::{DdlMode, DdlRequest};
 use peer_replication::redactable;
 use peer_replication::stream::{CopyRow, Ddl, ListEdit, Resumption, ScopeChange, TransactionSet};
 use peer_schema::table::TableSchema;
@@ -13,8 +15,6 @@ use tracing::info;
 
 use crate::error::Error;
 use crate::sink::applier::pipeline::ApplyPipeline;
-use crate::sink::ddl::context::{DdlMode, DdlRequest};
-use crate::sink::ddl::run::DdlRun;
 
 /// Runs a schema change, commits it, and lets the source continue.
 pub(super) async fn change_schema(
@@ -158,7 +158,7 @@ async fn skip_schema_change(pipeline: &mut ApplyPipeline<'_>, ddl: &Ddl) -> Resu
     };
     let outcome = run_schema_change(pipeline, ddl, DdlMode::Apply, Some(ApprovalReason::Skip)).await;
     match outcome.as_ref().err().and_then(FlowError::database_error) {
-        Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
+        Some(error @ Error::Refused(_)) if error.code() == ErrorCode::DdlPaused => Err(refused(reason.into()).into()),
         Some(Error::DdlFailed { reason: answer, .. }) => {
             Err(refused(redactable!("{reason}, and the target returned {}", answer)).into())
         }
@@ -170,12 +170,9 @@ fn request(pipeline: &mut ApplyPipeline<'_>, mode: DdlMode, approval: Option<App
     DdlRequest {
         mode,
         approval,
-        policy: pipeline.target().tables().on_ddl().clone(),
-        existing_rows: pipeline.target().tables().existing_rows().clone(),
         restarts: pipeline.job().restarts,
         is_paired: pipeline.target().conflict_state().is_paired(),
         wanted: pipeline.job().spec.scope().selector(),
-        protected: pipeline.target().tables().protected().clone(),
         counted_rows: None,
     }
 }
@@ -191,15 +188,5 @@ async fn run_schema_change(
         counted_rows: pipeline.target().online_changes().prepare_for(ddl).await?,
         ..request(pipeline, mode, approval)
     };
-    let mut run = Box::pin(DdlRun::begin(ddl, request, pipeline.target().committer())).await?;
-    let mut outcome = pipeline.with_heartbeats(run.plan()).await?;
-    if outcome.is_ok() {
-        run.record_intent(pipeline.target().committer()).await?;
-        outcome = pipeline.with_heartbeats(run.run()).await?;
-    }
-    if let Err(error) = outcome {
-        run.record_failure(pipeline.target().committer()).await?;
-        return Err(error.into());
-    }
-    Ok(run.commit(pipeline.target().committer()).await?)
+    Ok(Box::pin(pipeline.target().change_schema(ddl, &request)).await?)
 }

@@ -15,6 +15,7 @@ use peer_replication::apply::{
 use peer_replication::diagnostic::Disposition;
 use peer_replication::ids::Seq;
 use peer_replication::job::ResolveRequest;
+use peer_replication::planner::KeyCollision;
 use peer_replication::stream::{BinlogPosition, CopyRow, ProgressEdit, ResyncStep, TransactionSet, TxnPart};
 use peer_schema::row::Change;
 use peer_schema::table::SchemaId;
@@ -32,7 +33,7 @@ use crate::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::sink::rows::apply_session::GroupFailure;
 use crate::sink::rows::cascade::PreparedCascade;
 use crate::sink::rows::statement::CheckedStatement;
-use crate::sink::tables::shared;
+use crate::sink::tables::facts;
 use crate::sink::target_tables::TargetTables;
 
 /// The conflicts of one transaction. All are counted, but only the latest are kept.
@@ -673,7 +674,12 @@ impl<'a> ConflictResolver<'a> {
         conflict.needs_manual_merge = self.state.is_paired && self.committer.committed().resyncing(change.table()).is_some();
         if conflict.kind == ConflictKind::Duplicate && conflict.resolution.outcome == OnConflict::Pause && !conflicts.is_paused {
             let (owner, progress) = self.committer.owner_and_progress();
-            conflict.shards = shared::colliding_shards(owner, &progress.get().tables, progress.table(change.table())?).await?;
+            let event = KeyCollision {
+                tables: &progress.get().tables,
+                table: progress.table(change.table())?,
+            };
+            conflict.shards =
+                facts::consult(&mut *owner.control().await?, owner.meta(), &owner.default_settings(), &event).await?;
             if let Some(duplicates) = &conflict.unique_violation {
                 conflict.is_other_row_kept = StaleTable::keeps_any(self.committer, change.table(), duplicates).await?;
             }

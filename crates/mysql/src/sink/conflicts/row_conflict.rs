@@ -12,9 +12,10 @@ use peer_replication::apply::{
 };
 use peer_replication::contract::{is_bounded_by_condition, owns_rows_by_key};
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::planner::ProtectedRows;
 use peer_schema::row::{Change, Row};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::{SchemaId, TableKind, TableSchema};
+use peer_schema::table::{OwnedRows, SchemaId, TableSchema};
 
 use crate::error::{Error, MismatchedRow};
 use crate::sink::conflicts::local_writes::ResolvedChange;
@@ -25,7 +26,6 @@ use crate::sink::conflicts::stale_tables::Displacement;
 use crate::sink::owner::Owner;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::rows::statement::TableSql;
-use crate::sink::tables::contracts;
 use crate::sink::target_tables::{TargetTable, outside_rows};
 
 /// The outcome of writing a change to a table that may have stale rows.
@@ -116,7 +116,7 @@ impl RowResolver<'_> {
         let check = self.policy.check;
         let attempt = self.writer().attempt(&effect, check).await?;
         // In a shared table, an identical row may be another writer's.
-        let may_be_done = self.has_paused && !matches!(self.table.kind, TableKind::Shared | TableKind::SharedArchive);
+        let may_be_done = self.has_paused && self.table.attributes.owned_rows != OwnedRows::ByKey;
         if attempt == WriteAttempt::Applied || may_be_done && self.search().has_result(change).await? {
             return Ok(None);
         }
@@ -192,7 +192,7 @@ impl RowResolver<'_> {
             && let key = self.sql.key_condition(before)?
             && self.search().has_row(&format!("{key} AND {outside} AND {protected}")).await?
         {
-            return Err(contracts::taken_keys_error(self.sql.name()));
+            return Err(Error::refused(ProtectedRows::Outside.diagnostic(self.sql.name())));
         }
         self.apply.session().execute("SAVEPOINT stale").await?;
         let written = self.write_over_stale(change, displacement).await?;

@@ -5,21 +5,20 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use peer_replication::contract::{ForeignParts, Reaction, TableEvent, owned_rows, protects_outside_rows, surplus_reaction};
+use peer_replication::contract::{SurplusRows, surplus_rows};
+use peer_replication::planner::RowComparison;
 use peer_replication::resync::definition::has_same_order;
-use peer_schema::definition::{Index, IndexKind};
+use peer_schema::definition::Index;
 use peer_schema::quote;
 use peer_schema::row::Key;
 use peer_schema::sql::name::is_same_name;
 use peer_schema::table::compatibility::overflow_condition;
-use peer_schema::table::{Column, ResyncCommand, SchemaId, TableSchema};
+use peer_schema::table::{Column, SchemaId, TableSchema};
 
 use crate::error::Error;
-use crate::schema::inspect;
 use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::committer::Committer;
-use crate::sink::tables::contracts;
-use crate::sink::tables::shared::has_rows_where;
+use crate::sink::tables::facts::{self, has_rows_where};
 use crate::source::chunks::chunk_reader::filter_sql;
 use crate::source::chunks::key_range;
 
@@ -30,19 +29,16 @@ pub(crate) struct StaleTable {
     /// The result of `TableSchema::owned_part`.
     pub table: Arc<TableSchema>,
     /// What happens to a row that the source lacks.
-    pub on_surplus: Reaction,
-    /// Whether deleting a row and inserting it again would lose values.
+    pub on_surplus: SurplusRows,
+    /// See the fields of the same names in `RepairLimits`.
     pub has_foreign_columns: bool,
-    /// Whether replacing a differing row would lose such values, because the table has no key, and no operator has asked for that.
     pub has_irreplaceable_rows: bool,
+    relaxable_keys: Vec<Index>,
     /// Whether a key range selects the same rows as on the source.
     pub is_ordered: bool,
     /// The condition for rows with a value that the source's type cannot hold; `None` if the target has no wider column. Such rows
     /// cannot be encoded, so a comparison treats them as missing.
     pub overflow: Option<String>,
-    /// The job's secondary unique keys, if they must be relaxed when a stale row collides in one of them. Deleting that row would lose
-    /// the columns that only the target has, or it cannot be found because the key is functional.
-    relaxable_keys: Vec<Index>,
     /// The condition for the rows that the job may delete, or would have to compare if it may delete none.
     pub owned_rows: String,
     /// The condition for the rows that must not be overwritten, even if the source has their keys.
@@ -72,44 +68,32 @@ impl StaleTable {
     /// Reads what the target has now.
     pub(crate) async fn load(committer: &mut Committer, id: SchemaId) -> Result<Self, Error> {
         let (owner, progress) = committer.owner_and_progress();
-        let (source, others) = contracts::current(owner, &progress.get().tables, progress.table(id)?).await?;
-        let table = source.owned_part(None);
-        let current = inspect::definition(&mut *owner.control().await?, &table.name)
-            .await?
-            .unwrap_or_default();
+        let event = RowComparison {
+            tables: &progress.get().tables,
+            table: progress.table(id)?,
+        };
+        let limits = facts::consult(&mut *owner.control().await?, owner.meta(), &owner.default_settings(), &event).await?;
+        let table = event.table.owned_part(None);
         let unwritten = match &progress.get().copy[progress.copy_at(id)?].cursor {
             None => ALL_ROWS.to_owned(),
             cursor => rows_after(&table, cursor.as_ref())?,
         };
-        let foreign = ForeignParts::new(&source, &current, &[&table.definition]);
-        // The job's rows have no values in a column that only other shards replicate.
-        let is_of_shard = |name: &String| others.iter().any(|other| other.accounts_for(name));
-        let has_foreign_columns = !foreign.columns.iter().all(is_of_shard);
-        let is_relaxable = |index: &&Index| {
-            index.kind == IndexKind::Unique
-                && table.key.as_ref().is_none_or(|key| key.index != index.name)
-                && !foreign.indexes.contains(&index.name)
-                && contracts::recorded_tenancy(&source, &others).decide(TableEvent::RewriteKey) == Reaction::Stage
-                && (has_foreign_columns || index.is_functional())
-        };
-        let found = Column::all(&current);
+        let found = Column::all(&limits.current);
         let overflow = table.columns.iter().filter_map(|column| {
             let own = found.iter().find(|own| is_same_name(&own.name, &column.name))?;
             overflow_condition(&quote::identifier(&own.name), &column.kind).filter(|_| own.kind != column.kind)
         });
-        let owned = owned_rows(&source, &current, others.iter().map(|other| &other.table)).unwrap_or_else(|| "FALSE".into());
+        let owned = limits.owned_rows.sql();
         let live = filter_sql(&table)?;
         Ok(Self {
             owned_rows: format!("{live} AND {owned}"),
-            protected_rows: protects_outside_rows(&source).then(|| format!("{live} AND {owned} IS NOT TRUE")),
+            protected_rows: limits.protects_other_rows.then(|| format!("{live} AND {owned} IS NOT TRUE")),
             overflow: overflow.reduce(|one, other| format!("{one} OR {other}")),
-            relaxable_keys: current.indexes.iter().filter(is_relaxable).cloned().collect(),
-            on_surplus: surplus_reaction(&source),
-            has_irreplaceable_rows: table.key.is_none()
-                && !foreign.stored_columns(&current).all(is_of_shard)
-                && source.state.resync_command != Some(ResyncCommand::Explicit),
-            has_foreign_columns,
-            is_ordered: has_same_order(&table, &current),
+            relaxable_keys: limits.relaxable_keys,
+            on_surplus: limits.surplus_rows,
+            has_irreplaceable_rows: limits.has_irreplaceable_rows,
+            has_foreign_columns: limits.has_foreign_columns,
+            is_ordered: has_same_order(&table, &limits.current),
             table: Arc::new(table),
             unsummarized: unwritten.clone(),
             unwritten,
@@ -120,7 +104,7 @@ impl StaleTable {
     pub(crate) async fn keeps_any(committer: &mut Committer, id: SchemaId, condition: &str) -> Result<bool, Error> {
         let (owner, progress) = committer.owner_and_progress();
         let table = progress.table(id)?;
-        if surplus_reaction(table) == Reaction::Skip {
+        if surplus_rows(table) == SurplusRows::Kept {
             return Ok(true);
         }
         let Some(boundary) = table.contract().widest_boundary() else {
@@ -150,7 +134,7 @@ impl StaleTable {
 
     /// `is_compared` says whether the written row comes from a comparison, and not from the stream.
     pub(crate) fn displacement(&self, is_compared: bool) -> Displacement {
-        let may_delete = matches!(self.on_surplus, Reaction::Apply | Reaction::Mark);
+        let may_delete = matches!(self.on_surplus, SurplusRows::Deleted | SurplusRows::Marked);
         let is_restorable = self.is_ordered && !self.has_foreign_columns;
         Displacement {
             may_overwrite: may_delete || is_compared,

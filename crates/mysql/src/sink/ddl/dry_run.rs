@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use peer_replication::diagnostic::Disposition;
+use peer_replication::planner::require_features;
 use peer_replication::scope::shadow_schema;
 use peer_schema::definition::{TableDefinition, unportable_columns};
 use peer_schema::quote;
@@ -147,7 +148,7 @@ impl<'a> Scratch<'a> {
     }
 
     async fn create(&mut self, table: &TableSchema, places: &TableGroups<'_>) -> Result<(), Error> {
-        create::require_features(table, self.session.flavor().server())?;
+        require_features(table, self.session.flavor().server()).map_err(Error::stopped)?;
         for parent in table.definition.parents() {
             if places.find(parent).is_none() {
                 self.create_stub_parent(parent, places).await?;
@@ -166,7 +167,7 @@ impl<'a> Scratch<'a> {
     /// A temporary table is much faster to create and drop. A refusal proves nothing, because it needs another privilege and lacks some
     /// features.
     async fn accepts_as_temporary(&mut self, table: &TableSchema) -> bool {
-        let definition = create::translated(table, self.session.flavor().server());
+        let definition = table.translated(self.session.flavor().server());
         let Some(sql) = definition.create_temporary_statement(&table.name) else {
             return false;
         };

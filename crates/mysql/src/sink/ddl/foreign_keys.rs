@@ -1,5 +1,6 @@
 //! Changes the foreign keys of child tables where the target does not follow a change of their parent by itself.
 
+use itertools::Itertools;
 use peer_schema::definition::ForeignKey;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
@@ -44,6 +45,19 @@ pub(super) async fn update_referenced_columns(
         }
     }
     Ok(())
+}
+
+/// Replaces or drops the table's equivalent of `old`. An online schema change of the child renames its keys only on the source.
+pub(super) async fn repoint(
+    session: &mut Session,
+    table: &TableName,
+    old: &ForeignKey,
+    new: Option<&ForeignKey>,
+) -> Result<(), Error> {
+    let current = inspect::definition(session, table).await?.unwrap_or_default();
+    let equivalent = current.foreign_keys.iter().filter(|own| own.is_equivalent(old));
+    let own = equivalent.find_or_first(|own| own.name == old.name).unwrap_or(old);
+    replace(session, table, &own.name, new).await
 }
 
 /// Replaces a foreign key of the target with `new`, or drops it. A single statement cannot drop and add a key with the same name,

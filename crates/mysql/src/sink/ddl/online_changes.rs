@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use peer_replication::copy::ChunkSize;
-use peer_replication::ddl::DdlAction;
 use peer_replication::ddl::rebuild::{RunningChange, ghost_hash};
-use peer_replication::ddl::takeover::Attempt;
 use peer_replication::diagnostic::Disposition;
 use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::planner::{DdlRequest, RebuildStart, plan};
 use peer_replication::stream::{Ddl, DdlStep, Progress, ProgressEdit, RebuildPhase, TableRebuild};
 use peer_schema::row::{Change, Key};
 use peer_schema::sql::name::TableName;
@@ -27,10 +26,9 @@ use crate::error::Error;
 use crate::schema::inspect::table_exists;
 use crate::session::Session;
 use crate::sink::committer::Committer;
-use crate::sink::ddl::alteration::{self, EarlierAttempts};
-use crate::sink::ddl::context::{DdlContext, DdlRequest};
+use crate::sink::ddl::rebuilt_table::{self, RebuiltTable};
 use crate::sink::ddl::row_count::RowCount;
-use crate::sink::ddl::{journal, rebuilt_table};
+use crate::sink::ddl::runner::PlanRunner;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::sink::target_tables::TargetTables;
@@ -162,12 +160,12 @@ impl<'a> OnlineChanges<'a> {
     }
 
     async fn begin_rebuild(&mut self, rebuild: TableRebuild, swap: Ddl, request: DdlRequest) -> Result<(), Error> {
-        let mut session = match self.connect().await {
-            Ok(session) => session,
+        let mut runner = match self.open_runner().await {
+            Ok(runner) => runner,
             Err(error) => return self.give_up_after(&rebuild, error).await,
         };
-        let created = Box::pin(self.create(&mut session, rebuild.clone(), swap, request)).await;
-        self.committer.owner().close_session(session).await?;
+        let created = Box::pin(self.create(&mut runner, rebuild.clone(), &swap, &request)).await;
+        self.committer.owner().close_session(runner.executor.into_session()).await?;
         let table = &rebuild.target;
         match created {
             Ok(None) => {
@@ -187,36 +185,26 @@ impl<'a> OnlineChanges<'a> {
     /// Creates and records the rebuilt table, or returns why there is none.
     async fn create(
         &mut self,
-        session: &mut Session,
+        runner: &mut PlanRunner,
         mut rebuild: TableRebuild,
-        mut swap: Ddl,
-        mut request: DdlRequest,
+        swap: &Ddl,
+        request: &DdlRequest,
     ) -> Result<Option<&'static str>, Error> {
-        if request.policy.action(swap.kind) != DdlAction::Apply {
-            return Ok(Some("`on_ddl` skips the change, or pauses the job at it"));
-        }
-        // Assume that the tool omits no row. If it does, the table is resynchronized after the swap.
-        swap.ghost_rows = Some(0);
-        request.counted_rows = Some(0);
-        let mut at = DdlContext::new(&swap, request, self.committer);
-        if journal::pending(session, &at.meta, &at.job).await?.is_some() {
-            return Ok(Some("a schema change has been interrupted"));
-        }
-        at.refresh_contracts(session).await?;
-        let earlier = EarlierAttempts {
-            attempt: &Attempt::None,
-            is_renamed: false,
-        };
-        let Some(change) = alteration::plan(session, &at, &swap.steps[0], earlier).await?.change else {
-            return Ok(Some("the table needs a new copy, or already has the new definition"));
-        };
-        let table = match change.rebuilt_table() {
-            Ok(table) if table.may_read_rows() => table,
-            Ok(_) => return Ok(Some("the change reads no rows")),
+        let planning = runner.run(self.committer, |settings, progress, facts| {
+            plan(settings, &RebuildStart { progress, swap, request }, facts)
+        });
+        let alteration = match planning.await? {
+            Ok(alteration) => alteration,
             Err(reason) => return Ok(Some(reason)),
         };
+        let table = RebuiltTable::new(&alteration);
+        let meta = self.committer.owner().meta().clone();
         self.save(&rebuild.table, Some(rebuild.clone())).await?;
-        let Some(columns) = self.committer.with_heartbeats(table.create(session, &at.meta)).await?? else {
+        let Some(columns) = self
+            .committer
+            .with_heartbeats(table.create(runner.executor.session(), &meta))
+            .await??
+        else {
             return Ok(Some("the change is instant"));
         };
         rebuild.columns = columns;
@@ -463,6 +451,12 @@ impl<'a> OnlineChanges<'a> {
     async fn connect(&mut self) -> Result<Session, Error> {
         self.queue.close_spare(self.committer.owner()).await?;
         self.committer.owner().connect_for_schema_change().await
+    }
+
+    async fn open_runner(&mut self) -> Result<PlanRunner, Error> {
+        self.queue.close_spare(self.committer.owner()).await?;
+        let settings = self.tables.settings(self.committer.owner());
+        PlanRunner::open(self.committer, settings).await
     }
 
     async fn save(&mut self, table: &TableName, rebuild: Option<TableRebuild>) -> Result<(), Error> {

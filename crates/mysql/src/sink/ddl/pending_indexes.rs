@@ -25,7 +25,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;
 use crate::sink::owner::Owner;
-use crate::sink::tables::{create, ddl_session};
+use crate::sink::tables::ddl_session;
 
 /// Pause before retrying after a lock wait timeout. Each attempt waits up to a minute for another session's lock on the table.
 const LOCK_DELAY: Duration = Duration::from_secs(10);
@@ -229,7 +229,7 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
         session.close().await;
         return Ok(());
     };
-    let definition = create::translated(&table, session.flavor().server());
+    let definition = table.translated(session.flavor().server());
     let mut clauses = Vec::new();
     for index in unbuilt_indexes(&definition, &current) {
         let relaxed = current.index(&index.name);

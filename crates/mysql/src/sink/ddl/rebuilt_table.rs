@@ -1,12 +1,13 @@
 //! The statements that create a rebuilt table, swap it in, and remove it (docs/algorithms/ddl.md#rebuild).
 //!
-//! `online_changes` decides when they run, except for the swap, which takes the place of the `ALTER TABLE` in `alteration`.
+//! `online_changes` decides when they run, except for the swap, which is a step of a plan.
 
 use itertools::Itertools;
 use peer_replication::ddl::online_change::REBUILD_COMMENT;
 use peer_replication::ddl::rebuild::RebuildDefinitions;
 use peer_replication::ddl::takeover::definition_hash;
-use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::{Disposition, Remedy};
+use peer_replication::planner::TableAlteration;
 use peer_schema::definition::{ChangeIntent, TableChange, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::{TableName, has_name};
@@ -32,16 +33,12 @@ pub(super) struct RebuiltTable<'a> {
 }
 
 impl<'a> RebuiltTable<'a> {
-    pub(super) fn new(live: RebuildDefinitions<'a>, intent: &'a ChangeIntent) -> Self {
+    pub(super) fn new(alteration: &'a TableAlteration) -> Self {
         Self {
-            name: rebuilt_name(live.name),
-            live,
-            intent,
+            name: rebuilt_name(&alteration.table),
+            live: alteration.for_rebuild(),
+            intent: &alteration.intent,
         }
-    }
-
-    pub(super) fn may_read_rows(&self) -> bool {
-        self.live.may_read_rows()
     }
 
     pub(super) fn live_hash(&self) -> String {
@@ -86,21 +83,20 @@ impl<'a> RebuiltTable<'a> {
         Ok(Some(written.map(|column| column.name).filter(is_copied).collect()))
     }
 
-    /// Replaces the live table, which gets its `replaced_name`. Returns false if it must be altered in place after all. After a crash,
-    /// the live table's definition shows whether it was replaced.
-    pub(super) async fn swap(&self, session: &mut Session) -> Result<bool, Error> {
+    /// Replaces the live table, which gets its `replaced_name`. After a crash, the live table's definition shows whether it was replaced.
+    pub(super) async fn swap(&self, session: &mut Session) -> Result<(), Error> {
         let table = self.live.name;
-        let reason = match self.try_swap(session).await {
+        let error = match self.try_swap(session).await {
             Ok(None) => {
                 info!(%table, "the rebuilt table has replaced the table");
-                return Ok(true);
+                return Ok(());
             }
-            Ok(Some(obstacle)) => obstacle.into(),
-            Err(error) if is_refusal(&error) => error.message(),
+            Ok(Some(obstacle)) => Error::unsuitable(format!("the rebuilt table of {table}"), obstacle, "", Remedy::Automatic),
+            Err(error) if is_refusal(&error) => error,
             Err(error) => return Err(error),
         };
-        warn!(%table, %reason, "the rebuilt table cannot be used, so the table is altered in place");
-        Ok(false)
+        warn!(%table, reason = %error.message(), "the rebuilt table cannot be used, so the table is altered in place");
+        Err(error)
     }
 
     /// Returns the obstacle, if there is one.

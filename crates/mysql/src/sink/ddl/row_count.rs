@@ -1,18 +1,15 @@
 //! Counts the rows of a target table while an online schema change is running, so that its swap need not wait for a count
 //! (docs/algorithms/ddl.md#online-tools).
 
-use mysql_async::prelude::Queryable;
 use peer_flow::join::unwrap_join;
-use peer_schema::quote;
 use peer_schema::row::Change;
 use peer_schema::sql::name::TableName;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Error;
-use crate::session::Session;
 use crate::sink::committer::Committer;
 use crate::sink::owner::Owner;
-use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
+use crate::sink::tables::facts::count_rows;
 
 /// A count in a snapshot, and the rows that the stream has added since.
 #[derive(Debug)]
@@ -29,7 +26,7 @@ impl RowCount {
         session.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
         let conn_id = session.connection_id();
         let counting = async move {
-            let rows = count(&mut session, &table).await;
+            let rows = count_rows(&mut session, &table).await;
             session.close().await;
             rows
         };
@@ -63,12 +60,4 @@ impl RowCount {
         }
         owner.forget(self.conn_id).await
     }
-}
-
-pub(super) async fn count(session: &mut Session, table: &TableName) -> Result<u64, Error> {
-    let sql = format!("SELECT COUNT(*) FROM {}", quote::base_table(table));
-    let counting = session.with_timeout(STATEMENT_TIMEOUT, "a count of rows", async |conn| {
-        conn.query_first::<u64, _>(sql).await
-    });
-    Ok(counting.await?.unwrap_or_default())
 }

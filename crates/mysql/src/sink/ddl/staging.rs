@@ -3,7 +3,6 @@
 //! Readers of the target always see a complete table. Until the swap, they see the data as it was when the new copy started.
 //! Every function can be repeated after a crash (docs/algorithms/copy.md#staging).
 
-use peer_replication::ddl::takeover::definition_hash;
 use peer_replication::diagnostic::{Action, Disposition};
 use peer_schema::definition::{CheckConstraint, ForeignKey, TableDefinition};
 use peer_schema::quote;
@@ -17,17 +16,20 @@ use crate::schema::inspect::{self, table_exists};
 use crate::session::Session;
 use crate::sink::ddl::foreign_keys;
 use crate::sink::ownership::meta::Meta;
-use crate::sink::tables::{contracts, create, ddl_session};
-use crate::suggested_sql::rename_to_backup;
+use crate::sink::tables::{create, ddl_session};
 
-/// Creates the staging table for `table`, which must not exist. `present` lists the job's tables on the target.
-pub(super) async fn create(session: &mut Session, table: &TableSchema, present: &[TableSchema]) -> Result<(), Error> {
-    let wanted = table.live_target_definition();
+/// Creates the staging table for the target table `wanted`. See `Step::CreateStagingTable`.
+pub(super) async fn create(
+    session: &mut Session,
+    wanted: &TableSchema,
+    foreign_indexes: &[String],
+    related: &[TableSchema],
+) -> Result<(), Error> {
     let staging = staging_name(&wanted.name);
     let live = inspect::definition(session, &wanted.name).await?.unwrap_or_default();
-    release_constraints(session, &wanted, &live).await?;
-    create::create_table(session, &reshape::renamed(&wanted, &staging), present).await?;
-    for index in table.state.foreign_indexes.iter().filter_map(|name| live.index(name)) {
+    drop_constraints(session, wanted, &live).await?;
+    create::create_table(session, &reshape::renamed(wanted, &staging), related).await?;
+    for index in foreign_indexes.iter().filter_map(|name| live.index(name)) {
         match ddl_session::alter(session, &staging, &format!("ADD {}", index.sql(live.server.family))).await {
             Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal => {
                 warn!(table = %wanted.name, index = %index.name, %error, "an index of the target does not fit the new definition")
@@ -38,16 +40,26 @@ pub(super) async fn create(session: &mut Session, table: &TableSchema, present: 
     Ok(())
 }
 
+/// See `Step::ReleaseConstraints`.
+pub(super) async fn release_constraints(
+    session: &mut Session,
+    table: &TableSchema,
+    only: Option<&[String]>,
+) -> Result<(), Error> {
+    let mut live = inspect::definition(session, &table.name).await?.unwrap_or_default();
+    if let Some(names) = only {
+        live.foreign_keys.retain(|key| names.contains(&key.name));
+        live.checks.retain(|check| names.contains(&check.name));
+    }
+    drop_constraints(session, table, &live).await
+}
+
 /// Drops constraints from a live table that is about to be replaced. This frees their names for the staging table, because
 /// constraint names must be unique in a schema. It also prevents the stale table's foreign keys from blocking changes to their
 /// parent tables.
-pub(super) async fn release_constraints(
-    session: &mut Session,
-    wanted: &TableSchema,
-    live: &TableDefinition,
-) -> Result<(), Error> {
+async fn drop_constraints(session: &mut Session, wanted: &TableSchema, live: &TableDefinition) -> Result<(), Error> {
     let server = session.flavor().server();
-    let needed = create::translated(wanted, server).checks;
+    let needed = wanted.translated(server).checks;
     // In MariaDB, the name of a check is unique only in its table.
     let checks = live
         .checks
@@ -66,13 +78,10 @@ pub(super) async fn release_constraints(
 }
 
 /// Replaces the live table with its complete staging table.
-pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
-    let live = table.target_name();
+pub(super) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
     let staging = staging_name(live);
     let retired = retired_name(live);
     if table_exists(session, &staging).await? {
-        contracts::require_replaceable(session, table).await?;
-        require_unaltered(session, table).await?;
         prepare_children(session, live).await?;
         let retire = if table_exists(session, live).await? {
             format!("{} TO {}, ", quote::table(live), quote::table(&retired))
@@ -83,28 +92,6 @@ pub(crate) async fn swap(session: &mut Session, meta: &Meta, table: &TableSchema
         ddl_session::statement(session, &sql, &[live]).await?;
     }
     discard(session, meta, live, &retired).await
-}
-
-/// Returns the hash of the live table's definition; `None` if that table does not exist.
-pub(super) async fn live_hash(session: &mut Session, table: &TableSchema) -> Result<Option<String>, Error> {
-    Ok(inspect::definition(session, table.target_name())
-        .await?
-        .as_ref()
-        .map(definition_hash))
-}
-
-/// Fails if the live table has been altered since its staging table was created.
-pub(super) async fn require_unaltered(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
-    let hashes = live_hash(session, table).await?.zip(table.state.replaced_definition.as_ref());
-    if hashes.is_none_or(|(found, recorded)| found == *recorded) {
-        return Ok(());
-    }
-    Err(Error::unsuitable(
-        format!("table {} on the target", table.target_name()),
-        "that it was altered while its new copy was filled",
-        "an unchanged definition, because the new copy is about to replace the table",
-        rename_to_backup(table.target_name()),
-    ))
 }
 
 /// Prepares the foreign keys that refer to the live table for the swap. MySQL 8.0 renames a table only if they fit its definition.
@@ -180,14 +167,12 @@ pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName
     discard(session, meta, live, &staging_name(live)).await
 }
 
-/// Drops the staging table of a table that leaves the job but stays on the target, and restores the live table's constraints.
-pub(super) async fn detach(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
-    let table = table.live_target_definition();
-    abandon(session, meta, &table.name).await?;
+/// Restores the constraints that a table has given up for its staging table.
+pub(super) async fn restore_constraints(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
     let Some(live) = inspect::definition(session, &table.name).await? else {
         return Ok(());
     };
-    let wanted = create::translated(&table, session.flavor().server());
+    let wanted = table.translated(session.flavor().server());
     let tables: Vec<&TableName> = wanted.references().chain([&table.name]).collect();
     let clauses = wanted
         .foreign_keys

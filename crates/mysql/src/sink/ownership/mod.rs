@@ -6,6 +6,7 @@ pub(crate) mod fence_row;
 pub(crate) mod fence_server;
 pub(crate) mod heartbeats;
 pub(crate) mod inherited_rows;
+pub(crate) mod journal;
 pub(crate) mod meta;
 pub(crate) mod notices;
 pub(crate) mod progress_commit;

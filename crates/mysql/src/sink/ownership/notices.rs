@@ -6,6 +6,7 @@ use std::collections::HashSet;
 
 use itertools::Itertools;
 use peer_replication::ids::{Epoch, JobId};
+use peer_replication::planner::Notice;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
@@ -18,89 +19,77 @@ const DEFINITION: &str = "(job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin
     PRIMARY KEY (job, incarnation, schema_name, table_name)) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
 const NO_SUCH_TABLE: u16 = 1146;
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Notice {
-    /// The job's rows in this target table cannot be told from another writer's, which stay even if that writer is purged.
-    SharedTable,
-    /// The target table of this source table was missing, and another writer has created it again.
-    LostRows,
+fn table_name(notice: Notice) -> &'static str {
+    match notice {
+        Notice::SharedTable => "shared_table",
+        Notice::LostRows => "lost_rows",
+    }
 }
 
-impl Notice {
-    const ALL: [Self; 2] = [Self::SharedTable, Self::LostRows];
+fn create_statement(notice: Notice, meta: &Meta) -> String {
+    let comment = match notice {
+        Notice::SharedTable => "Target tables that a job has shared with other jobs",
+        Notice::LostRows => "Source tables whose target table was created again by another writer",
+    };
+    let table = meta.table(table_name(notice));
+    format!("CREATE TABLE IF NOT EXISTS {table} {DEFINITION} COMMENT='{comment}'")
+}
 
-    fn table(self) -> &'static str {
-        match self {
-            Self::SharedTable => "shared_table",
-            Self::LostRows => "lost_rows",
-        }
-    }
-
-    fn create_statement(self, meta: &Meta) -> String {
-        let comment = match self {
-            Self::SharedTable => "Target tables that a job has shared with other jobs",
-            Self::LostRows => "Source tables whose target table was created again by another writer",
-        };
-        let table = meta.table(self.table());
-        format!("CREATE TABLE IF NOT EXISTS {table} {DEFINITION} COMMENT='{comment}'")
-    }
-
-    /// Commits this notice about a table for each of the jobs. The session must have no open transaction.
-    pub(crate) async fn record(self, session: &mut Session, meta: &Meta, jobs: &[(&JobId, &TableName)]) -> Result<(), Error> {
-        if jobs.is_empty() {
-            return Ok(());
-        }
-        let row = |(job, name): &(&JobId, &TableName)| {
-            let [schema, table] = [&name.schema, &name.table].map(|name| quote::text(name));
-            format!("({}, {schema}, {table})", job_values(job))
-        };
-        session.execute(self.create_statement(meta)).await?;
-        let table = meta.table(self.table());
-        let rows = jobs.iter().map(row).join(", ");
-        let sql = format!("INSERT INTO {table} VALUES {rows} ON DUPLICATE KEY UPDATE job = job");
-        session.execute(sql).await?;
-        session.execute("COMMIT").await.map(drop)
-    }
-
-    /// Returns the tables about which a job has this notice.
-    pub(crate) async fn read(self, session: &mut Session, meta: &Meta, job: &JobId) -> Result<HashSet<TableName>, Error> {
-        let sql = format!("SELECT schema_name, table_name FROM {}", meta.job_rows(self.table(), job));
-        let rows: Vec<(String, String)> = default_if_missing(session.rows(sql).await)?;
-        Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
-    }
-
-    /// Returns the statement that deletes a job's notice about one table. It fails unless such a notice was ever recorded.
-    pub(crate) fn delete_statement(self, meta: &Meta, job: &JobId, name: &TableName) -> String {
+/// Commits this notice about a table for each of the jobs. The session must have no open transaction.
+pub(crate) async fn record(notice: Notice, session: &mut Session, meta: &Meta, jobs: &[(JobId, TableName)]) -> Result<(), Error> {
+    let row = |(job, name): &(JobId, TableName)| {
         let [schema, table] = [&name.schema, &name.table].map(|name| quote::text(name));
-        let rows = meta.job_rows(self.table(), job);
-        format!("DELETE FROM {rows} AND schema_name = {schema} AND table_name = {table}")
-    }
+        format!("({}, {schema}, {table})", job_values(job))
+    };
+    session.execute(create_statement(notice, meta)).await?;
+    let table = meta.table(table_name(notice));
+    let rows = jobs.iter().map(row).join(", ");
+    let sql = format!("INSERT INTO {table} VALUES {rows} ON DUPLICATE KEY UPDATE job = job");
+    session.execute(sql).await?;
+    session.execute("COMMIT").await.map(drop)
+}
 
-    /// Deletes a job's notice about one table. Does nothing if the fence has moved on from `epoch`.
-    pub(crate) async fn delete(
-        self,
-        session: &mut Session,
-        meta: &Meta,
-        job: &JobId,
-        epoch: Epoch,
-        name: &TableName,
-    ) -> Result<(), Error> {
-        let sql = format!(
-            "{} AND EXISTS (SELECT 1 FROM {} AND epoch = {epoch} LOCK IN SHARE MODE)",
-            self.delete_statement(meta, job, name),
-            meta.job_rows("fence", job)
-        );
-        default_if_missing(session.execute(sql).await).map(drop)
-    }
+/// Returns the tables about which a job has this notice.
+pub(crate) async fn read(notice: Notice, session: &mut Session, meta: &Meta, job: &JobId) -> Result<HashSet<TableName>, Error> {
+    let sql = format!(
+        "SELECT schema_name, table_name FROM {}",
+        meta.job_rows(table_name(notice), job)
+    );
+    let rows: Vec<(String, String)> = default_if_missing(session.rows(sql).await)?;
+    Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+}
 
-    /// Deletes all notices for a job.
-    pub(crate) async fn purge(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
-        for notice in Self::ALL {
-            let sql = format!("DELETE FROM {}", meta.job_rows(notice.table(), job));
-            default_if_missing(session.execute(sql).await)?;
-        }
-        Ok(())
+/// Returns the statement that deletes a job's notice about one table. It fails unless such a notice was ever recorded.
+pub(crate) fn delete_statement(notice: Notice, meta: &Meta, job: &JobId, name: &TableName) -> String {
+    let [schema, table] = [&name.schema, &name.table].map(|name| quote::text(name));
+    let rows = meta.job_rows(table_name(notice), job);
+    format!("DELETE FROM {rows} AND schema_name = {schema} AND table_name = {table}")
+}
+
+/// Deletes a job's notice about one table. Does nothing if the fence has moved on from `epoch`.
+pub(crate) async fn delete(
+    notice: Notice,
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    name: &TableName,
+) -> Result<(), Error> {
+    let sql = format!(
+        "{} AND EXISTS (SELECT 1 FROM {} AND epoch = {epoch} LOCK IN SHARE MODE)",
+        delete_statement(notice, meta, job, name),
+        meta.job_rows("fence", job)
+    );
+    default_if_missing(session.execute(sql).await).map(drop)
+}
+
+/// Deletes all notices for a job.
+pub(crate) async fn purge(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+    for notice in [Notice::SharedTable, Notice::LostRows] {
+        let sql = format!("DELETE FROM {}", meta.job_rows(table_name(notice), job));
+        default_if_missing(session.execute(sql).await)?;
     }
+    Ok(())
 }
 
 fn default_if_missing<T: Default>(outcome: Result<T, Error>) -> Result<T, Error> {
@@ -117,8 +106,8 @@ mod tests {
     #[test]
     fn tables_match_golden_file() {
         let golden = include_str!("../../../../../tests/golden/v1/peer_meta.sql");
-        for notice in Notice::ALL {
-            assert!(golden.contains(&format!("{};", notice.create_statement(&Meta::new("peer_meta")))));
+        for notice in [Notice::SharedTable, Notice::LostRows] {
+            assert!(golden.contains(&format!("{};", create_statement(notice, &Meta::new("peer_meta")))));
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::object_store;
 use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};
-use crate::sink::ownership::notices::Notice;
+use crate::sink::ownership::notices;
 use crate::sink::ownership::{conflict_store, fence_row, fence_server, inherited_rows, progress_store, upgrade};
 use crate::sink::session_pool::SessionPool;
 use crate::topology::ServerSet;
@@ -247,7 +247,7 @@ impl Ownership {
             refuse_foreign(&found, job, &request.cluster_id, &request.instance)?;
         }
         session.execute(self.meta.purge_statement(job)).await?;
-        Notice::purge(session, &self.meta, job).await?;
+        notices::purge(session, &self.meta, job).await?;
         fence_server::purge(session, &self.meta, job).await?;
         inherited_rows::delete(session, &self.meta, &job.name, Epoch(u64::MAX)).await?;
         object_store::purge(session, self.meta.schema(), job).await?;

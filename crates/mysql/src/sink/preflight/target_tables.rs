@@ -23,9 +23,9 @@ use crate::preflight::source_tables::list;
 use crate::preflight::source_values::check_generated_values;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
 use crate::session::Session;
-use crate::sink::tables::create::{has_rows, require_innodb};
+use crate::sink::tables::facts::has_rows_where;
 use crate::sink::tables::triggers::triggers;
-use crate::suggested_sql::rename_to_backup;
+use crate::storage_engine::non_innodb_engine;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
 const COUNTED_ROWS_MAX: u64 = 1_000_000;
@@ -84,6 +84,19 @@ pub(super) async fn check(
     Ok(findings)
 }
 
+/// Refuses an existing table whose rows would not commit and roll back together with the job's progress.
+async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), Error> {
+    let Some(engine) = non_innodb_engine(session, name).await? else {
+        return Ok(());
+    };
+    Err(Error::unsuitable(
+        format!("table {name} on the target"),
+        format!("engine {engine}"),
+        "engine InnoDB",
+        Action::convert_to_innodb(name),
+    ))
+}
+
 /// Checks that an existing table is suitable for the job. `known` is the table's definition, if it was already read in bulk.
 /// `existing` says how the job handles rows that exist before the copy. It is `None` if the table does not have to be empty.
 async fn check_table(
@@ -115,7 +128,7 @@ async fn check_table(
         let consequence = "the table will be made equal to the source, which deletes the rows that the source lacks, unless the job keeps deleted rows";
         return data_loss_warning(session, name, check, consequence).await;
     }
-    let away = rename_to_backup(name);
+    let away = Action::rename_to_backup(name);
     let different = differences(table, &schemas[0], session.flavor());
     if !different.is_empty() {
         return Ok(check.fail(
@@ -127,7 +140,7 @@ async fn check_table(
             away.note("If the table has other writers, alter it to match the source's definition instead."),
         ));
     }
-    if existing.is_none() || !has_rows(session, name).await? {
+    if existing.is_none() || !has_rows_where(session, name, "TRUE").await? {
         return Ok(check.ok(format!("exists, with a compatible definition ({})", table.kind)));
     }
     let consequence = match existing {
@@ -216,7 +229,7 @@ fn expected_table(wanted: &TableFacts, existing: &[Column], flavor: Flavor) -> T
 /// Returns how the table differs from the source table.
 fn differences(wanted: &TableFacts, found: &TableSchema, flavor: Flavor) -> Vec<String> {
     let table = expected_table(wanted, &found.columns, flavor);
-    let columns = flavor.stored_columns(&table.on_target().columns);
+    let columns = compatibility::stored_columns(&table.on_target().columns, flavor.server());
     let existing = compatibility::in_required_order(found.columns.clone(), &columns, wanted.kind);
     let mut mismatches = compatibility::column_differences(&columns, &existing, &found.definition.required_columns());
     mismatches.extend(compatibility::rounding_differences(&table.definition, &found.definition));

@@ -1,23 +1,22 @@
 //! The session on which a schema change runs. It is registered like every writing session, and a job has only one such session at
 //! a time.
 //!
-//! `owner` and `ddl::run` use it. The fence cannot stop a running DDL statement, so a newer owner kills the session. Acquiring
+//! The fence cannot stop a running DDL statement, so a newer owner kills the session. Acquiring
 //! the job's user lock then proves that no session of an older owner is still running. Every statement is
 //! printed by `peer` itself, and may name only tables in the schemas that the session's credentials allow.
 
 use std::time::Duration;
 
-use peer_replication::contract::{Reaction, Tenancy, surplus_reaction};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::ids::JobId;
+use peer_replication::planner::TableAlteration;
 use peer_replication::scope::selection::SYSTEM_SCHEMAS;
 use peer_replication::scope::shadow_schema;
-use peer_schema::definition::{ChangeIntent, ColumnDefault, DdlSession, TableChange, TableDefinition, sql_mode};
+use peer_schema::definition::{ChangeIntent, ColumnDefault, DdlSession, TableChange, TableDefinition};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
-use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -26,10 +25,8 @@ use crate::session_settings::{ACCEPT_ANY_DEFINITION, SessionPurpose};
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::registered_session;
 
-/// No value is changed silently, and zero dates are accepted.
-pub(crate) const LOSSLESS_MODE: u64 =
-    sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
-
+/// Error code when another table in the schema has a check of the same name, which MariaDB allows and MySQL does not.
+pub(super) const CHECK_NAME_TAKEN: u16 = 3822;
 /// `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
 const UNSAFE_SYSTEM_FUNCTION: u16 = 1674;
 /// Maximum wait for an older session of the job to end after it was killed.
@@ -113,19 +110,41 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, meta: &Me
     Ok(())
 }
 
-/// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
-/// all.
-pub(crate) fn resync_mode(table: &TableSchema, tenancy: Tenancy) -> u64 {
-    if tenancy.is_replica() && surplus_reaction(table) == Reaction::Apply {
-        LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
-    } else {
-        LOSSLESS_MODE
+/// Runs `Step::Alter`.
+pub(crate) async fn apply(session: &mut Session, alteration: &TableAlteration) -> Result<(), Error> {
+    let TableAlteration {
+        table,
+        intent,
+        session: source,
+        ..
+    } = alteration;
+    let [mut before, mut after, current] =
+        [&alteration.before, &alteration.after, &alteration.current].map(|table| table.in_zone_of(source));
+    let mut has_prefixed_checks = false;
+    loop {
+        let change = TableChange {
+            before: &before,
+            after: &after,
+            intent,
+        };
+        let outcome = if alteration.is_resynced {
+            alter_before_resync(session, table, change, &current, source).await
+        } else {
+            alter_as(session, table, change, &current, source).await
+        };
+        match outcome {
+            Err(error) if error.server_code() == Some(CHECK_NAME_TAKEN) && !has_prefixed_checks => {}
+            outcome => return outcome,
+        }
+        before.prefix_checks(&table.table);
+        after.prefix_checks(&table.table);
+        has_prefixed_checks = true;
     }
 }
 
 /// Like `alter_as`, for a table that is resynchronized afterwards. MySQL refuses to fill a new column from a nondeterministic
 /// default, so such a column is added first, and gets its default in a second statement.
-pub(crate) async fn alter_before_resync(
+async fn alter_before_resync(
     session: &mut Session,
     name: &TableName,
     change: TableChange<'_>,
@@ -157,7 +176,7 @@ pub(crate) async fn alter_before_resync(
 
 /// Makes `change` in the table `name`, whose definition is `current`. The statement runs under those settings of a source's session
 /// that determine the values of existing rows.
-pub(crate) async fn alter_as(
+async fn alter_as(
     session: &mut Session,
     name: &TableName,
     change: TableChange<'_>,

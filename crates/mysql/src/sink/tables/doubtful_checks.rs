@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::error::Error;
 use crate::server_message;
 use crate::sink::owner::Owner;
-use crate::sink::tables::{create, ddl_session};
+use crate::sink::tables::ddl_session;
 
 const CHECK_VIOLATED: u16 = 3819;
 
@@ -37,7 +37,7 @@ pub(crate) fn doubtful_check(error: &Error, tables: &[TableSchema]) -> Option<(T
     // Only MySQL 8.0.16 and later raise this error.
     let server = ServerVersion::default();
     let table = candidates.find(|table| {
-        let mut translated = create::translated(table, server);
+        let mut translated = table.translated(server);
         if translated.checks.iter().all(|check| check.name != name) {
             translated.prefix_checks(&table.name.table);
         }

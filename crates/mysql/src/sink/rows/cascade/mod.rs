@@ -12,6 +12,7 @@ use itertools::Itertools;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::GroupTable;
 use peer_replication::apply::cascade::{CascadeKeys, CascadeStep, NewValues, RowImpact};
+use peer_replication::diagnostic::Action;
 use peer_replication::diagnostic::{Disposition, Remedy};
 use peer_schema::row::image::PartialRow;
 use peer_schema::row::{Change, Row};
@@ -29,7 +30,6 @@ use crate::sink::rows::generated_zone::set_time_zone;
 use crate::sink::rows::packet::ROWS_TIMEOUT;
 use crate::sink::rows::statement::CheckedStatement;
 use crate::sink::rows::written_tables::{WriteFormat, WrittenTables};
-use crate::suggested_sql::rename_to_backup;
 
 /// Duplicate value in a unique key.
 const DUPLICATE: u16 = 1062;
@@ -335,7 +335,7 @@ fn forbidden(step: &CascadeStep<'_>, kind: TableKind) -> Error {
             step.constraint()
         ),
         "only the source's rows, because the source does not log which rows a cascade changes",
-        rename_to_backup(table)
+        Action::rename_to_backup(table)
             .then(Remedy::Resync)
             .note("The job must not skip TRUNCATE."),
     )

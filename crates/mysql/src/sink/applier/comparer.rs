@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mysql_async::prelude::Queryable;
 use peer_replication::apply::mark_deleted;
-use peer_replication::contract::Reaction;
+use peer_replication::contract::SurplusRows;
+use peer_replication::planner::ProtectedRows;
 use peer_replication::resync::{ListingMatch, RowHasher, SummaryMatch};
 use peer_replication::stream::{ComparedChunk, CopyRow, ResyncAnswer, ResyncStep, RowHash, StepContent};
 use peer_schema::quote;
@@ -22,7 +23,6 @@ use crate::error::Error;
 use crate::sink::conflicts::local_writes::ChangeKind;
 use crate::sink::conflicts::stale_tables::StaleTable;
 use crate::sink::rows::statement::{DISJUNCTS_MAX, TableSql};
-use crate::sink::tables::contracts;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::sink::target::Target;
 use crate::source::chunks::chunk_reader::{ChunkReader, force_index};
@@ -136,10 +136,10 @@ impl Comparer {
         let overflowing = format!("{owned} AND NOT ({})", stale.encodable_rows());
         let mut left = self.count(&rows_where(&overflowing), target).await?;
         let mut deleted = 0;
-        if left > 0 && stale.on_surplus == Reaction::Stop {
-            return Err(contracts::unconfirmed_rows_error(&stale.table.name));
+        if left > 0 && stale.on_surplus == SurplusRows::Unconfirmed {
+            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)));
         }
-        if left > 0 && stale.on_surplus == Reaction::Apply && !target.committer().owner().has_loop_guard() {
+        if left > 0 && stale.on_surplus == SurplusRows::Deleted && !target.committer().owner().has_loop_guard() {
             target.resolver().require_ownership(step.chunk.table).await?;
             let next = target.committer().committed().next();
             target.committer().commit_deleting(name, &overflowing, next).await?;
@@ -194,7 +194,7 @@ impl Comparer {
         target: &mut Target,
     ) -> Result<Bytes, Error> {
         let chunk = &step.chunk;
-        let may_delete = matches!(stale.on_surplus, Reaction::Apply | Reaction::Mark);
+        let may_delete = matches!(stale.on_surplus, SurplusRows::Deleted | SurplusRows::Marked);
         let visit = |found: &mut Surplus<'_>, row: &Row, hash| {
             if !found.listing.is_surplus(hash) {
                 return true;
@@ -234,7 +234,7 @@ impl Comparer {
             }
             if !deletes.is_empty() {
                 if stale.has_irreplaceable_rows {
-                    return Err(contracts::irreplaceable_rows_error(&stale.table.name));
+                    return Err(Error::refused(ProtectedRows::Irreplaceable.diagnostic(&stale.table.name)));
                 }
                 target.resolver().require_ownership(table).await?;
                 let count = |row: &mut CopyRow| row.resync.deleted += deletes.len() as u64;
@@ -244,8 +244,8 @@ impl Comparer {
                 found = unread.clone();
             }
         }
-        if found.left > 0 && stale.on_surplus == Reaction::Stop {
-            return Err(contracts::unconfirmed_rows_error(&stale.table.name));
+        if found.left > 0 && stale.on_surplus == SurplusRows::Unconfirmed {
+            return Err(Error::refused(ProtectedRows::Unconfirmed.diagnostic(&stale.table.name)));
         }
         if found.left > 0 {
             self.left_rows.insert(chunk.id, found.left);
@@ -332,7 +332,7 @@ impl Comparer {
             if let Some(protected) = &stale.protected_rows
                 && self.count(&format!("{same_keys} AND {protected}"), target).await? > 0
             {
-                return Err(contracts::taken_keys_error(&stale.table.name));
+                return Err(Error::refused(ProtectedRows::Outside.diagnostic(&stale.table.name)));
             }
             let rest = format!("{same_keys} AND {}", stale.encodable_rows());
             // A row that is not read for lack of memory is overwritten when its insert fails.

@@ -3,9 +3,10 @@
 use peer_schema::definition::compare::differences;
 use peer_schema::definition::{ChangeIntent, StatementContext, TableDefinition};
 use peer_schema::sql::name::TableName;
-use peer_schema::table::TableKind;
+use peer_schema::table::{DeletedRows, OwnedRows, TableAttributes, TargetRole};
 
-use super::{ExpectedTable, Occupancy, OtherShard, Reconciliation, Tenancy};
+use super::reconciliation::{ExpectedTable, OtherShard, Reconciliation};
+use super::rules::{Occupancy, Tenancy};
 
 fn run(before: Option<&TableDefinition>, sql: &str) -> (TableDefinition, ChangeIntent) {
     let context = StatementContext {
@@ -34,7 +35,11 @@ impl Shards {
     fn new(columns: &str) -> Self {
         let shard = OtherShard {
             who: "a shard".into(),
-            kind: TableKind::OriginSlice,
+            attributes: TableAttributes {
+                deleted_rows: DeletedRows::Removed,
+                owned_rows: OwnedRows::ByOrigin,
+                target: TargetRole::Replica,
+            },
             definition: table(columns),
             retired_columns: Vec::new(),
         };
@@ -49,7 +54,7 @@ impl Shards {
         let (wanted, intent) = run(Some(&shard.definition), &format!("ALTER TABLE t {clauses}"));
         let reconciliation = Reconciliation {
             tenancy: Tenancy {
-                kind: shard.kind,
+                attributes: shard.attributes,
                 occupancy: Occupancy::Shards,
             },
             current: &self.target,
@@ -125,7 +130,7 @@ fn values_of_another_shard_are_never_converted() {
 #[test]
 fn old_column_stays_if_any_shard_is_an_archive() {
     let mut shards = Shards::new("a INT");
-    shards.shards[0].kind = TableKind::Archive;
+    shards.shards[0].attributes.deleted_rows = DeletedRows::Kept;
     shards.alter(0, "CHANGE a b INT").unwrap();
     assert_eq!(shards.alter(1, "CHANGE a b INT").unwrap().retired_columns, ["a"]);
 }

@@ -1,15 +1,14 @@
 //! The journal of schema changes on the target. It records which change was started, and how to determine later whether it
 //! completed (docs/algorithms/ddl.md).
 //!
-//! Used by `run`. The journal stores a hash of a table's definition before the change, which shows whether the table was
+//! The journal stores a hash of a table's definition before the change, which shows whether the table was
 //! altered (`peer_replication::ddl::takeover`). Hashes cannot show whether a RENAME has run, because tables that swap names may have
 //! identical definitions. The same atomic statement therefore also renames a marker table.
 
 use itertools::Itertools;
-use peer_replication::ddl::takeover::Attempt;
+use peer_replication::ddl::takeover::{Attempt, JournalEntry};
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{JobId, Seq};
-use peer_replication::stream::{Ddl, TransactionId};
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
@@ -25,25 +24,14 @@ const ASKED: &str = "asked ";
 /// The value of `after_hash` in the journal entry of a change that the target refused.
 const REFUSED: &str = "refused";
 
-/// A schema change that was started but not marked as done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Intent {
-    /// Sequence number of the commit that wrote the intent.
-    pub seq: Seq,
-    pub gtid: String,
-    pub statement: Redactable,
-    pub attempt: Attempt,
-}
-
 /// Returns the job's unfinished schema change, if any.
-pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
+pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<JournalEntry>, Error> {
     let sql = format!(
-        "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
+        "SELECT gtid, statement, before_hash, after_hash FROM {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
         meta.job_rows("ddl_journal", job)
     );
-    let row: Option<(u64, String, String, String, String)> = session.first(sql).await?;
-    Ok(row.map(|(seq, gtid, statement, before, after)| Intent {
-        seq: Seq(seq),
+    let row: Option<(String, String, String, String)> = session.first(sql).await?;
+    Ok(row.map(|(gtid, statement, before, after)| JournalEntry {
         gtid,
         statement: Redactable::sensitive(statement),
         attempt: attempt(before, after),
@@ -79,8 +67,8 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 }
 
 /// Returns the statements that replace the job's intent, to run in the transaction of commit `seq`.
-pub(super) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
-    let (before, after) = hashes(attempt);
+pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, entry: &JournalEntry) -> [String; 2] {
+    let (before, after) = hashes(&entry.attempt);
     [
         format!("DELETE FROM {} AND state = 'intent'", meta.job_rows("ddl_journal", job)),
         format!(
@@ -88,34 +76,31 @@ pub(super) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, a
              VALUES ({}, {seq}, {}, {}, 'intent', {}, {})",
             meta.table("ddl_journal"),
             job_values(job),
-            quote::text(&ddl.gtid.to_string()),
-            quote::text(&String::from_utf8_lossy(&ddl.statement)),
+            quote::text(&entry.gtid),
+            quote::text(entry.statement.reveal()),
             quote::text(before),
             quote::text(&after)
         ),
     ]
 }
 
-/// Returns the statement that records that the target refused the intent of commit `seq`.
-pub(super) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
+/// Returns the statement that records that the target has refused the job's intent.
+pub(crate) fn refused_statement(meta: &Meta, job: &JobId) -> String {
     format!(
-        "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND commit_seq = {seq} AND state = 'intent'",
+        "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND state = 'intent'",
         meta.table("ddl_journal"),
         job_condition(job)
     )
 }
 
-/// Returns the statements that mark the intent of commit `seq` as done and delete the job's older entries. They run in the
-/// transaction that stores the new definitions.
-pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &TransactionId) -> [String; 2] {
+/// Returns the statements that delete the job's older entries and mark its intent as done. They run in the transaction that stores the
+/// new definitions.
+pub(crate) fn done_statements(meta: &Meta, job: &JobId) -> [String; 2] {
     let table = meta.table("ddl_journal");
     let of_job = job_condition(job);
     [
-        format!("DELETE FROM {table} WHERE {of_job} AND commit_seq < {seq}"),
-        format!(
-            "UPDATE {table} SET state = 'done' WHERE {of_job} AND commit_seq = {seq} AND gtid = {}",
-            quote::text(&gtid.to_string())
-        ),
+        format!("DELETE FROM {table} WHERE {of_job} AND state = 'done'"),
+        format!("UPDATE {table} SET state = 'done' WHERE {of_job}"),
     ]
 }
 
@@ -138,7 +123,7 @@ impl Marker {
         }
     }
 
-    pub(super) async fn create(&self, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn create(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
             "CREATE TABLE {} (id INT PRIMARY KEY) ENGINE=InnoDB",
@@ -148,12 +133,12 @@ impl Marker {
     }
 
     /// Returns whether the marker table has its new name, which proves that the RENAME was executed.
-    pub(super) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
+    pub(crate) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
         table_exists(session, &TableName::new(self.meta.schema(), self.after.as_str())).await
     }
 
     /// Returns one atomic statement that renames the pairs and the marker.
-    pub(super) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
+    pub(crate) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
         let pairs = pairs.iter().map(|(from, to)| (quote::table(from), quote::table(to)));
         let marker = (self.meta.table(&self.before), self.meta.table(&self.after));
         let all: Vec<String> = pairs.chain([marker]).map(|(from, to)| format!("{from} TO {to}")).collect();

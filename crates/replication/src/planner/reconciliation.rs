@@ -8,22 +8,22 @@ use peer_schema::definition::{
 };
 use peer_schema::sql::name::{has_name, is_helper_table, is_same_name};
 use peer_schema::table::compatibility::{can_store, column_difference, keep_wider_columns, rounds_floats};
-use peer_schema::table::{Column, TableKind};
+use peer_schema::table::{Column, TableAttributes};
 
-use crate::contract::decision::{Occupancy, Reaction, TableEvent, Tenancy};
+use crate::planner::rules::{Occupancy, Reaction, TableEvent, Tenancy};
 
 /// Another source table of the same target table.
 #[derive(Clone, Debug)]
-pub struct OtherShard {
+pub(super) struct OtherShard {
     /// A description for messages.
     pub who: String,
-    pub kind: TableKind,
+    pub attributes: TableAttributes,
     pub definition: TableDefinition,
     pub retired_columns: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Reconciliation<'a> {
+pub(super) struct Reconciliation<'a> {
     pub tenancy: Tenancy,
     /// The definition that the table really has.
     pub current: &'a TableDefinition,
@@ -45,7 +45,7 @@ pub struct Reconciliation<'a> {
 
 /// The change that gives a table its expected definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExpectedTable {
+pub(super) struct ExpectedTable {
     pub before: TableDefinition,
     pub after: TableDefinition,
     pub intent: ChangeIntent,
@@ -60,7 +60,7 @@ pub struct ExpectedTable {
 }
 
 impl ExpectedTable {
-    pub fn change(&self) -> TableChange<'_> {
+    pub(super) fn change(&self) -> TableChange<'_> {
         TableChange {
             before: &self.before,
             after: &self.after,
@@ -71,7 +71,7 @@ impl ExpectedTable {
 
 /// A column that cannot store the source's values unless the values of other rows are converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ColumnConflict {
+pub(super) struct ColumnConflict {
     pub current: ColumnDefinition,
     /// The definition that an operator can give the column.
     pub wanted: ColumnDefinition,
@@ -82,7 +82,7 @@ pub struct ColumnConflict {
 impl<'a> Reconciliation<'a> {
     /// # Errors
     /// The decision table does not permit the conversion of a column.
-    pub fn expected(&self) -> Result<ExpectedTable, Box<ColumnConflict>> {
+    pub(super) fn expected(&self) -> Result<ExpectedTable, Box<ColumnConflict>> {
         let mut table = ExpectedTable {
             before: self.current.clone(),
             after: self.current.clone(),
@@ -111,8 +111,19 @@ impl<'a> Reconciliation<'a> {
 
     /// Whether the contracts of all writers permit a change.
     fn applies(&self, event: TableEvent) -> bool {
-        let mut kinds = self.shards.iter().map(|shard| shard.kind).chain([self.tenancy.kind]);
-        kinds.all(|kind| Tenancy { kind, ..self.tenancy }.decide(event) == Reaction::Apply)
+        let mut writers = self
+            .shards
+            .iter()
+            .map(|shard| shard.attributes)
+            .chain([self.tenancy.attributes]);
+        writers.all(|attributes| {
+            Tenancy {
+                attributes,
+                ..self.tenancy
+            }
+            .decide(event)
+                == Reaction::Apply
+        })
     }
 
     fn is_dropped(&self, name: &str) -> bool {
@@ -246,7 +257,7 @@ impl<'a> Reconciliation<'a> {
             let is_usable = column_difference(&wanted.into(), &own.into()).is_none() && !rounds_floats(own, wanted);
             let mut column = if self.intent.is_none() && !is_redefined && is_usable {
                 own.clone()
-            } else if self.tenancy.is_replica() {
+            } else if self.tenancy.is_restorable() {
                 wanted.clone()
             } else {
                 self.shared_column(own, wanted, if narrows { wanted } else { widened }, is_redefined)?
@@ -413,7 +424,7 @@ impl<'a> Reconciliation<'a> {
     /// A foreign key or a check exists while every shard has it. One that the target has lost is restored only if no other rows can
     /// violate it.
     fn define_constraints(&self, recorded: &TableDefinition, table: &mut TableDefinition) {
-        let restores = self.intent.is_none() && self.tenancy.is_replica();
+        let restores = self.intent.is_none() && self.tenancy.is_restorable();
         let has_key = |table: &TableDefinition, key: &ForeignKey| table.foreign_keys.iter().any(|own| own.is_equivalent(key));
         let has_key_name = |table: &TableDefinition, key: &ForeignKey| table.foreign_keys.iter().any(|own| own.name == key.name);
         // During an online schema change of the parent, the job's key refers to the tool's table, and the record of that may be lost.
@@ -452,7 +463,7 @@ impl<'a> Reconciliation<'a> {
             table.after.collation.clone_from(&wanted.collation);
             table.after.period.clone_from(&wanted.period);
         }
-        let is_examined = self.intent.is_some() || self.tenancy.is_replica();
+        let is_examined = self.intent.is_some() || self.tenancy.is_restorable();
         let partitions = self.current.partitioning.as_ref().zip(wanted.partitioning.as_ref());
         let differs =
             !have_same_partitions(self.current, wanted) || partitions.is_some_and(|(own, new)| new.lists_more_than(own));
@@ -463,7 +474,7 @@ impl<'a> Reconciliation<'a> {
                 .zip(recorded.partitioning.as_ref())
                 .is_some_and(|(new, old)| new.extends(old));
         let discards_rows =
-            !self.tenancy.is_replica() && !is_addition && partitions.is_some_and(|(own, new)| own.lists_more_than(new));
+            !self.tenancy.is_restorable() && !is_addition && partitions.is_some_and(|(own, new)| own.lists_more_than(new));
         if is_examined && recorded.partitioning != wanted.partitioning && differs && !discards_rows {
             table.after.partitioning.clone_from(&wanted.partitioning);
             table.intent.repartitions = self.intent.is_none_or(|intent| intent.repartitions);

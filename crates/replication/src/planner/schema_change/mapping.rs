@@ -1,24 +1,22 @@
-//! Relates the columns and names of a source table to those on the target, across a schema change.
-
-use std::collections::BTreeMap;
+//! Relates the columns of a source table to those on the target, across a schema change.
 
 use peer_schema::definition::ChangeIntent;
-use peer_schema::sql::name::{TableName, has_name, is_same_name};
+use peer_schema::sql::name::{has_name, is_same_name};
 use peer_schema::table::compatibility::rounding_differences;
-use peer_schema::table::reshape::name_after;
-use peer_schema::table::target_table::staging_name;
 use peer_schema::table::{MappedColumn, TableSchema};
 
-use crate::error::Error;
-use crate::sink::ddl::context::DdlContext;
+use crate::planner::plan::Planned;
+use crate::planner::schema_change::statement::Statement;
 
 /// Returns the table's definition after a skipped statement. The target is unchanged, and rows include only the columns that
 /// both sides have.
-pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema) -> Result<TableSchema, Error> {
-    let intent = &at.ddl.intent;
+pub(super) fn skipped(statement: &Statement<'_>, before: &TableSchema, after: &TableSchema) -> Planned<TableSchema> {
+    let intent = &statement.ddl.intent;
     let impossible = |found: String| {
         let expected = "a change that can be skipped: added or dropped columns, indexes, constraints, options";
-        at.refused(&format!("the policy skips the statement, but {found}"), expected)
+        statement
+            .refused(&format!("the policy skips the statement, but {found}"), expected)
+            .into()
     };
     if intent.removes_rows()
         || before.definition.partitioning != after.definition.partitioning
@@ -38,7 +36,7 @@ pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema
         match before.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
             // The target would show the old column's values as those of the new one.
             None if before.definition.column(&column.name).is_some() && before.is_replicated(&column.name) => {
-                return Err(at.not_skippable());
+                return Err(statement.not_skippable().into());
             }
             None => left.push(column.name.clone()),
             Some(old) if !is_same_name(&old.name, &column.name) => {
@@ -54,7 +52,7 @@ pub(super) fn skipped(at: &DdlContext, before: &TableSchema, after: &TableSchema
             Some(_) => {}
         }
     }
-    at.resolved_table(&after.name, &left)
+    statement.resolved_table(&after.name, &left)
 }
 
 /// Returns the columns that are not replicated because the schema change that added them was skipped. The names reflect any
@@ -65,62 +63,13 @@ pub(super) fn left_out(before: &TableSchema, intent: &ChangeIntent) -> Vec<Strin
     kept.map(|name| intent.new_column_name(name).to_owned()).collect()
 }
 
-/// Returns the renames to run atomically on the target, including those of staging tables. `departures` gives the new target name
-/// of each table that leaves the job.
-pub(super) fn renames(
-    at: &DdlContext,
-    pairs: &[(TableName, TableName)],
-    moved: &[(TableName, Option<TableName>)],
-    departures: &BTreeMap<&TableName, TableName>,
-) -> Vec<(TableName, TableName)> {
-    let wanted = &at.wanted;
-    let on_target = |name: &TableName| at.outcome.table(name).map_or(name, TableSchema::target_name).clone();
-    let to = |before: &TableName, after: &Option<TableName>| match after {
-        Some(after) => wanted.choice(after).map_or_else(|| after.clone(), |chosen| chosen.to),
-        None => departures[before].clone(),
-    };
-    let all: Vec<(TableName, TableName)> = moved
-        .iter()
-        .map(|(before, after)| (on_target(before), to(before, after)))
-        .collect();
-    let has_source_names = |((before, _), (from, to)): (&(TableName, Option<TableName>), &(TableName, TableName))| {
-        before == from && *to == name_after(before, pairs)
-    };
-    let is_own_schema = |name: &TableName| {
-        all.iter()
-            .any(|(from, to)| from.schema == name.schema || to.schema == name.schema)
-    };
-    let is_plain = moved.iter().zip(&all).all(has_source_names) && pairs.iter().all(|(_, to)| is_own_schema(to));
-    let is_staged = |name: &TableName| at.outcome.table(name).is_some_and(|table| table.state.is_staged);
-    let staged = moved
-        .iter()
-        .zip(&all)
-        .filter(|((before, after), _)| is_staged(before) && after.is_some());
-    let staged: Vec<_> = staged.map(|(_, (from, to))| (staging_name(from), staging_name(to))).collect();
-    if is_plain && staged.is_empty() {
-        return pairs.to_vec();
-    }
-    let moving: Vec<_> = all.into_iter().chain(staged).filter(|(from, to)| from != to).collect();
-    let is_taken = |name: &TableName| moving.iter().any(|(from, _)| from == name);
-    if !moving.iter().any(|(_, to)| is_taken(to)) {
-        return moving;
-    }
-    let between = |at: usize, to: &TableName| TableName::new(&to.schema, format!("peer_rename_{at}"));
-    let out = moving
-        .iter()
-        .enumerate()
-        .map(|(at, (from, to))| (from.clone(), between(at, to)));
-    let back = moving.iter().enumerate().map(|(at, (_, to))| (between(at, to), to.clone()));
-    out.chain(back).collect()
-}
-
 /// Returns the statement's intent in terms of the target table's columns.
 pub(super) fn target_intent(
-    at: &DdlContext,
+    statement: &Statement<'_>,
     on_source: &ChangeIntent,
     before: &TableSchema,
     after: &TableSchema,
-) -> Result<ChangeIntent, Error> {
+) -> Planned<ChangeIntent> {
     let mut intent = ChangeIntent {
         renamed_columns: Vec::new(),
         ..on_source.clone()
@@ -135,7 +84,7 @@ pub(super) fn target_intent(
                 "column `{source}` takes its values from `{}`, which is not replicated",
                 old.name
             );
-            at.refused(&found, "columns whose values are already on the target")
+            statement.refused(&found, "columns whose values are already on the target")
         })?;
         intent.rename_column(&unclaimed.remove(place).1, &name);
     }

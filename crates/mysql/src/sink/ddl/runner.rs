@@ -1,0 +1,147 @@
+//! Takes events from their facts to their outcomes, on the job's session for schema changes.
+
+use peer_replication::diagnostic::Disposition;
+use peer_replication::diagnostic::redactable::Redactable;
+use peer_replication::planner::{Halt, Plan, PlanNote, Refusal, Step, TargetFacts, TargetSettings};
+use peer_replication::stream::Progress;
+use peer_schema::sql::name::TableName;
+use tracing::field::display;
+use tracing::{debug, info, warn};
+
+use crate::error::Error;
+use crate::sink::committer::Committer;
+use crate::sink::ddl::executor::{Executor, write_journal};
+use crate::sink::ownership::journal;
+use crate::sink::tables::{facts, shared};
+
+/// Nothing may be in flight while it exists. It keeps its facts and its locks from one event to the next.
+#[derive(Debug)]
+pub(super) struct PlanRunner {
+    pub executor: Executor,
+    settings: TargetSettings,
+    facts: TargetFacts,
+}
+
+impl PlanRunner {
+    pub(super) async fn open(committer: &mut Committer, settings: TargetSettings) -> Result<Self, Error> {
+        Ok(Self {
+            executor: Executor::open(committer.owner()).await?,
+            settings,
+            facts: TargetFacts::default(),
+        })
+    }
+
+    pub(super) fn facts(&self) -> &TargetFacts {
+        &self.facts
+    }
+
+    /// Plans and executes one event, and returns its outcome. `planner` calls `planner::plan` with that event.
+    pub(super) async fn run<T: Send>(
+        &mut self,
+        committer: &mut Committer,
+        planner: impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<Plan<T>, Halt> + Send + Sync,
+    ) -> Result<T, Error> {
+        let mut done = Vec::new();
+        let mut refused: Option<(Step, Error)> = None;
+        loop {
+            let plan = self.plan(committer, &planner).await?;
+            let steps = plan.steps_after(&done).to_vec();
+            done.truncate(plan.steps.len() - steps.len());
+            if let Some((step, error)) = refused.take() {
+                if steps.first() == Some(&step) {
+                    return Err(give_up(committer, &step, error).await);
+                }
+                info!(%error, "the target has refused a step, so the job tries another plan");
+            }
+            for step in steps {
+                debug!(step = %Redactable::sensitive(step.to_string()), "changing the target");
+                let Err(error) = Box::pin(self.executor.execute(&step, committer, &mut self.facts)).await else {
+                    done.push(step);
+                    continue;
+                };
+                let Some((table, refusal)) = refusal(&step, &error) else {
+                    return Err(give_up(committer, &step, error).await);
+                };
+                self.facts.table_mut(table).refusals.push(refusal);
+                refused = Some((step, error));
+                break;
+            }
+            if refused.is_none() {
+                plan.outdate(&mut self.facts);
+                return Ok(plan.outcome);
+            }
+        }
+    }
+
+    async fn plan<T: Send>(
+        &mut self,
+        committer: &mut Committer,
+        planner: &(impl Fn(&TargetSettings, &Progress, &TargetFacts) -> Result<Plan<T>, Halt> + Sync),
+    ) -> Result<Plan<T>, Error> {
+        let meta = committer.owner().meta().clone();
+        loop {
+            match planner(&self.settings, committer.committed().get(), &self.facts) {
+                Ok(plan) => {
+                    for note in &plan.notes {
+                        log(note);
+                    }
+                    return Ok(plan);
+                }
+                Err(Halt::Ask(questions)) => {
+                    let reading = facts::read(
+                        self.executor.session(),
+                        &meta,
+                        &self.settings.job,
+                        &questions,
+                        &mut self.facts,
+                    );
+                    committer.with_heartbeats(Box::pin(reading)).await??;
+                }
+                Err(Halt::Stop(diagnostic)) => return Err(Error::stopped(diagnostic)),
+                Err(Halt::Pause { diagnostic, entry }) => {
+                    write_journal(committer, &entry).await?;
+                    return Err(Error::stopped(diagnostic));
+                }
+            }
+        }
+    }
+
+    /// Releases the locks. Call it after the outcomes have been committed.
+    pub(super) async fn close(self, committer: &mut Committer) -> Result<(), Error> {
+        let locks = self.facts.locked_tables().map(shared::lock_name).collect();
+        self.executor.close(committer, locks).await
+    }
+}
+
+/// Returns the fact that a failure establishes; `None` if another plan could not help.
+fn refusal<'a>(step: &'a Step, error: &Error) -> Option<(&'a TableName, Refusal)> {
+    match step {
+        _ if error.disposition() != Disposition::Fatal => None,
+        Step::SwapRebuiltTable(alteration) => Some((&alteration.table, Refusal::RebuiltTable)),
+        _ if error.is_missing_privilege() => None,
+        Step::Alter(alteration) => Some((&alteration.table, Refusal::Statement(error.server_code()))),
+        Step::Expect { table, .. } => Some((table, Refusal::Definition)),
+        _ => None,
+    }
+}
+
+/// Records in the journal if the failure proves that its statement has not run. Returns the error with which the job stops.
+async fn give_up(committer: &mut Committer, step: &Step, error: Error) -> Error {
+    if !step.is_journaled() || error.server_code().is_none() || error.disposition() != Disposition::Fatal {
+        return error;
+    }
+    let owner = committer.owner();
+    let refused = journal::refused_statement(owner.meta(), owner.job());
+    let next = committer.committed().next();
+    committer.commit(&[refused], next, 0).await.err().unwrap_or(error)
+}
+
+fn log(note: &PlanNote) {
+    let table = note.table.as_ref().map(display);
+    let reason = note.reason.as_ref().map(display);
+    if note.is_warning {
+        warn!(table, reason, "{}", note.message);
+    } else {
+        info!(table, reason, "{}", note.message);
+    }
+}

@@ -1,0 +1,47 @@
+//! Decides what happens to a target table (docs/algorithms/planner.md).
+//!
+//! [`plan`] turns an [`Event`] and the [`TargetFacts`] into a list of [`Step`]s. It starts without facts, and asks for those that it
+//! needs. The caller reads them, plans again, runs the steps in order, and commits the outcome.
+//!
+//! | Event | When |
+//! |---|---|
+//! | [`TableSetChange`] | The job starts, is updated, or is told to resynchronize |
+//! | [`SchemaChange`], [`RebuildStart`] | The source runs a statement, or begins an online schema change |
+//! | [`Clearing`], [`StagingStart`], [`CopyRestart`], [`StagingEnd`] | A table's copy begins, begins again, or ends |
+//! | [`RowComparison`], [`KeyCollision`], [`ContractReview`] | Another part of the job needs to know a table's writers |
+//!
+//! A step can fail in two ways. If the server refuses it for good, the caller adds that [`Refusal`] to the facts and plans again; a
+//! plan that repeats the step has no alternative. If the peer crashes, the next owner plans from the facts that it finds.
+
+mod admission;
+mod copy_events;
+mod draft;
+mod expectation;
+mod facts;
+mod plan;
+mod reconciliation;
+#[cfg(test)]
+mod reconciliation_tests;
+mod resync;
+mod row_identity;
+mod rules;
+#[cfg(test)]
+mod rules_tests;
+mod safeguards;
+mod schema_change;
+mod step;
+mod stops;
+mod surveys;
+mod table_set;
+mod writers;
+
+pub use copy_events::{Clearing, CopyRestart, RestartedCopy, StagingEnd, StagingStart};
+pub use draft::{Draft, Event, plan};
+pub use expectation::{Cause, Expectation};
+pub use facts::{ObservedTable, Question, Refusal, RowSearch, TargetFacts};
+pub use plan::{Halt, Plan, PlanNote, TargetSettings};
+pub use schema_change::{DdlMode, DdlRequest, RebuildStart, SchemaChange};
+pub use step::{Destruction, Notice, Step, TableAlteration};
+pub use stops::{ProtectedRows, lost_rows_diagnostic, require_features, schema_change_diagnostic};
+pub use surveys::{ContractReview, KeyCollision, RepairLimits, RowComparison};
+pub use table_set::{PreparedTable, TableSetChange};

@@ -1,0 +1,207 @@
+//! Finds what a change would discard although the source cannot restore it, and words the stops that protect such data.
+
+use peer_schema::definition::{ServerVersion, TableChange, TableDefinition, sql_mode, unportable_columns};
+use peer_schema::filter::RowFilter;
+use peer_schema::quote;
+use peer_schema::sql::name::{TableName, has_name};
+use peer_schema::table::{TableSchema, TargetRole};
+
+use crate::contract::{ForeignParts, RowSet, SurplusRows, affected_by_gap, holds_only_current_rows, surplus_rows};
+use crate::diagnostic::redactable::Redactable;
+use crate::diagnostic::{Action, Diagnostic, Remedy};
+use crate::planner::draft::Draft;
+use crate::planner::plan::Planned;
+use crate::planner::reconciliation::ColumnConflict;
+use crate::planner::rules::Tenancy;
+use crate::planner::stops::unsuitable;
+use crate::planner::writers::Writer;
+
+/// No value is changed silently, and zero dates are accepted.
+pub(super) const LOSSLESS_MODE: u64 =
+    sql_mode::STRICT_ALL_TABLES | sql_mode::NO_AUTO_VALUE_ON_ZERO | sql_mode::ALLOW_INVALID_DATES;
+
+/// Returns the `sql_mode` for altering a table that is resynchronized afterwards. Values may be truncated only if the source has them
+/// all.
+pub(super) fn resync_mode(table: &TableSchema, tenancy: Tenancy) -> u64 {
+    if tenancy.is_restorable() && surplus_rows(table) == SurplusRows::Deleted {
+        LOSSLESS_MODE & !sql_mode::STRICT_ALL_TABLES
+    } else {
+        LOSSLESS_MODE
+    }
+}
+
+/// Describes what a new copy would lack, apart from other writers' rows; `None` if nothing.
+pub(super) fn discarded_by_replacement(table: &TableSchema, foreign: &ForeignParts, server: ServerVersion) -> Option<String> {
+    if let Some(part) = &foreign.lost_by_staging {
+        return Some(format!("{part}, which only the target has"));
+    }
+    let is_computed = |column: &String| !table.is_plain(column) && !has_name(&table.omitted_columns(), column);
+    if let Some(column) = unportable_columns(&table.definition, server).into_iter().find(is_computed) {
+        return Some(format!("the target's own expression for column `{column}`"));
+    }
+    (surplus_rows(table) == SurplusRows::Unconfirmed).then(|| "any rows that the job has not written".into())
+}
+
+/// Whether the job may replace a table with a new copy without asking.
+pub(super) fn may_replace(table: &TableSchema, tenancy: Tenancy, foreign: &ForeignParts, server: ServerVersion) -> bool {
+    tenancy.is_replaceable() && discarded_by_replacement(table, foreign, server).is_none()
+}
+
+/// Stops if the live table has received a row outside the job's boundary while its staging table was filled.
+pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
+    let name = table.target_name();
+    let Some(replaced) = &table.state.replaced_rows else {
+        return Ok(());
+    };
+    let Some(live) = draft.definition(name)? else {
+        return Ok(());
+    };
+    let filter = RowFilter::new(replaced, &TableSchema::defined(name.clone(), live));
+    let replaced = filter.map_or(RowSet::Empty, |filter| RowSet::matching(replaced, &filter));
+    if !draft.may_have_rows(name, replaced.complement())? {
+        return Ok(());
+    }
+    let expected = "only the job's rows, because a new copy is about to replace the table";
+    Err(unsuitable(
+        name,
+        "rows outside the job's `where`",
+        expected,
+        Action::rename_to_backup(name),
+    )
+    .into())
+}
+
+/// Describes what a gap in the changes of `name` could destroy (docs/algorithms/contracts.md#gaps); `None` if a resynchronization is
+/// certain to have the same result as those changes. `tables` are all of the job's, and `successor` is `None` if the table is gone.
+pub(super) fn at_risk_in_gap(
+    draft: &Draft<'_>,
+    tables: &[TableSchema],
+    name: &TableName,
+    successor: Option<&TableSchema>,
+) -> Planned<Option<String>> {
+    for table in affected_by_gap(tables, name) {
+        let target = table.target_name();
+        let is_dropped = successor.is_none() && table.name == *name;
+        let successor = successor.filter(|next| next.name == table.name).unwrap_or(table);
+        if !holds_only_current_rows(table) || !holds_only_current_rows(successor) {
+            return Ok(Some(format!(
+                "inserts and deletes that {target} can get only from the binary log"
+            )));
+        }
+        if !draft.settings.on_ddl.applies_all() {
+            return Ok(Some(format!("what `on_ddl` protects in {target}")));
+        }
+        // The live table has been given up already.
+        if table.state.is_staged {
+            continue;
+        }
+        let current = draft.definition(target)?.unwrap_or_default();
+        let given = [table, successor].map(|table| table.live_target_definition().translated(draft.settings.server));
+        let foreign = ForeignParts::new(table, &current, &given.each_ref());
+        let column = foreign
+            .stored_columns(&current)
+            .next()
+            .map(|column| format!("the values in column `{column}`"));
+        let index = foreign.indexes.first().map(|index| format!("index `{index}`"));
+        if let Some(part) = column.or(index).or(foreign.lost_by_staging.filter(|_| is_dropped)) {
+            return Ok(Some(format!("{part} of {target}, which only the target has")));
+        }
+        if is_dropped && surplus_rows(table) == SurplusRows::Unconfirmed {
+            return Ok(Some(format!("any rows of {target} that the job has not written")));
+        }
+    }
+    Ok(None)
+}
+
+/// Describes a target table for a message, as in "shop.t (archive) also has rows from table shop.u of this job".
+pub(super) fn describe(table: &TableSchema, others: &[Writer]) -> String {
+    let rows = others.first().map_or_else(
+        || "may have rows that the source cannot restore".into(),
+        |other| format!("also has rows from {}", other.who()),
+    );
+    format!("{} ({}) {rows}", table.target_name(), table.contract().kind())
+}
+
+/// Returns the fix for a change that the table's other rows cannot follow.
+pub(super) fn set_aside(table: &TableSchema, others: &[Writer]) -> Action {
+    let mut fix = Action::rename_to_backup(table.target_name());
+    if table.contract().target() == TargetRole::Active {
+        fix = Action::sql("SET sql_log_bin = 0").then(fix);
+    }
+    if !others.is_empty() {
+        fix = Action::manual("make the same change on every shard").then(fix);
+    }
+    let has_other_job = others.iter().any(|other| other.job.is_some());
+    let note = if has_other_job {
+        "Rename it only once for all jobs."
+    } else {
+        ""
+    };
+    fix.then(Remedy::Resync).note(note)
+}
+
+/// `current` is the real definition of the target table.
+pub(super) fn column_conflict(
+    table: &TableSchema,
+    others: &[Writer],
+    current: &TableDefinition,
+    conflict: &ColumnConflict,
+) -> Diagnostic {
+    let name = table.target_name();
+    let [found, wanted] =
+        [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
+    let fix = if conflict.shard.is_some() {
+        // A conversion in place would change the values of shards that still have the old type, or that never get the new one.
+        set_aside(table, others)
+    } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
+        let mut kept = conflict.current.clone();
+        while current.column(&kept.name).is_some() {
+            kept.name.push_str("_old");
+        }
+        Action::sql(format!(
+            "ALTER TABLE {} CHANGE {} {}",
+            quote::table(name),
+            quote::identifier(&conflict.current.name),
+            kept.sql(&current.collation, current.server.family)
+        ))
+    } else {
+        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name))).note("This converts the values of all rows.")
+    };
+    let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
+    let found = format!(
+        "column {found} holds values of {holder}, but table {} needs {wanted}",
+        table.name
+    );
+    unsuitable(
+        name,
+        Redactable::sensitive(found),
+        "a column that can store the values of all writers",
+        fix,
+    )
+}
+
+/// Stops if `change` would damage a unique key that only the target has. `current` is the real definition.
+pub(super) fn require_intact_keys(
+    table: &TableName,
+    current: &TableDefinition,
+    foreign: &ForeignParts,
+    change: TableChange<'_>,
+) -> Planned<()> {
+    let Some(key) = foreign.broken_unique_key(current, change) else {
+        return Ok(());
+    };
+    Err(unsuitable(
+        table,
+        format!(
+            "unique key `{}`, which only the target has, and which does not fit the source's new definition",
+            key.name
+        ),
+        "no such key, because the job would change or replace it",
+        Action::sql(format!(
+            "ALTER TABLE {} DROP INDEX {}",
+            quote::table(table),
+            quote::identifier(&key.name)
+        )),
+    )
+    .into())
+}

@@ -1,0 +1,216 @@
+//! Decides how each step of a statement is carried out, and what an operator must approve, before any of them is planned.
+
+use std::collections::BTreeSet;
+
+use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
+
+use crate::contract::{ForeignParts, RowSet, SurplusRows, surplus_rows};
+use crate::ddl::takeover::{Attempt, TakeoverDecision, verdict};
+use crate::diagnostic::Diagnostic;
+use crate::planner::draft::Draft;
+use crate::planner::plan::{Planned, gather};
+use crate::planner::rules::{Reaction, TableEvent};
+use crate::planner::safeguards::at_risk_in_gap;
+use crate::planner::schema_change::alter::{self, AlteredTable};
+use crate::planner::schema_change::row_risks::{discarded_by_resync, react};
+use crate::planner::schema_change::statement::Statement;
+use crate::planner::schema_change::target_change::TargetChange;
+use crate::stream::{DdlKind, DdlStep};
+
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// For `DdlStep::Execute` and `DdlStep::Swap`.
+    pub altered: Option<AlteredTable>,
+    pub exchange: Exchange,
+    /// The tables in which a `DROP` or `TRUNCATE` affects only the job's own rows.
+    pub confined_tables: BTreeSet<TableName>,
+    /// The journal entry for a statement that must not run twice.
+    pub intent: Option<Attempt>,
+    /// The stop that applies unless an operator has approved this plan.
+    pub objection: Option<Diagnostic>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Exchange {
+    /// The tables are resynchronized instead.
+    #[default]
+    Impossible,
+    Due,
+    Done,
+}
+
+/// `tables` are all of the job's.
+pub(super) fn review(draft: &mut Draft<'_>, statement: &Statement<'_>, tables: &[TableSchema]) -> Planned<Review> {
+    let mut review = Review::default();
+    let mut objections = Vec::new();
+    if statement.applies() && !statement.is_renamed {
+        objections.push(review_whole_tables(draft, statement, &mut review.confined_tables)?);
+        objections.push(gap_objection(draft, statement, tables)?);
+    }
+    objections.extend([resync_objection(statement), staging_objection(statement)]);
+    for step in &statement.ddl.steps {
+        match step {
+            DdlStep::Execute { .. } | DdlStep::Swap { .. } => {
+                let altered = review.altered.insert(alter::assess(draft, statement, step)?);
+                objections.push(altered.objection.take());
+                review.intent = altered.change.as_ref().map(TargetChange::attempt);
+            }
+            DdlStep::Exchange { table, with, .. } if can_exchange(draft, statement, [table, with])? => {
+                // A second exchange would undo the first. If both sides have identical rows, it is harmless.
+                let before = draft.checksum(statement.known(with)?.target_name())?.to_string();
+                review.exchange = Exchange::Done;
+                if verdict(&statement.attempt, &before, Some(statement.attempt.is_begun())) == TakeoverDecision::Run {
+                    review.exchange = Exchange::Due;
+                    review.intent = Some(Attempt::Begun { before });
+                }
+            }
+            _ => {}
+        }
+    }
+    review.objection = objections.into_iter().flatten().next();
+    Ok(review)
+}
+
+/// Decides about each step that acts on a whole table, and returns any objection to them.
+fn review_whole_tables(
+    draft: &Draft<'_>,
+    statement: &Statement<'_>,
+    confined: &mut BTreeSet<TableName>,
+) -> Planned<Option<Diagnostic>> {
+    let mut events = Vec::new();
+    for step in &statement.ddl.steps {
+        let event = match step {
+            DdlStep::Drop { .. } | DdlStep::Replace { by: None, .. } => TableEvent::DropTable,
+            DdlStep::Truncate { .. } => TableEvent::Truncate,
+            DdlStep::Rename { .. } => TableEvent::RenameTable,
+            _ => continue,
+        };
+        let tables = step.tables().into_iter().filter_map(|name| statement.outcome.table(name));
+        events.extend(tables.map(|table| (table, event)));
+    }
+    let losses = gather(events.into_iter().map(|(table, event)| {
+        let reaction = react(draft, statement, table, event)?;
+        if matches!(reaction, Reaction::Confine | Reaction::Mark) {
+            confined.insert(table.name.clone());
+        }
+        match event {
+            TableEvent::DropTable if reaction != Reaction::Mark => discarded_by_drop(draft, statement, table),
+            TableEvent::Truncate => discarded_by_truncate(draft, table),
+            _ => Ok(None),
+        }
+    }))?;
+    let reason = match statement.ddl.kind {
+        DdlKind::Truncate => "the table is empty",
+        _ => "the table is gone",
+    };
+    Ok(objection_to(statement, reason, losses))
+}
+
+fn objection_to(statement: &Statement<'_>, reason: &str, losses: Vec<Option<String>>) -> Option<Diagnostic> {
+    let losses: Vec<String> = losses.into_iter().flatten().collect();
+    (!losses.is_empty()).then(|| statement.objection(reason, &losses.join(", and ")))
+}
+
+fn gap_objection(draft: &Draft<'_>, statement: &Statement<'_>, tables: &[TableSchema]) -> Planned<Option<Diagnostic>> {
+    let losses = gather(statement.ddl.gaps().map(|(name, successor)| {
+        if statement.outcome.table(name).is_none() && statement.request.wanted.keeps_deleted_rows(name) {
+            return Ok(Some(format!("the rows that the source has since deleted from {name}")));
+        }
+        at_risk_in_gap(draft, tables, name, successor)
+    }))?;
+    Ok(objection_to(
+        statement,
+        "the job cannot follow a table through the binary log",
+        losses,
+    ))
+}
+
+/// Returns the objection to the resynchronizations that take the place of a statement; `None` if they discard nothing.
+fn resync_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
+    let is_resynced =
+        |step: &&DdlStep| statement.applies() && matches!(step, DdlStep::Replace { by: Some(_), .. } | DdlStep::Recopy { .. });
+    let names = statement.ddl.steps.iter().filter(is_resynced).flat_map(DdlStep::tables);
+    names.filter_map(|name| statement.outcome.table(name)).find_map(|table| {
+        let reason = format!("table {} must be resynchronized", table.name);
+        Some(statement.objection(&reason, discarded_by_resync(statement, table)?))
+    })
+}
+
+/// Returns the objection to a skipped statement whose table is about to be replaced by a new copy, which shows the statement's effect.
+fn staging_objection(statement: &Statement<'_>) -> Option<Diagnostic> {
+    use DdlKind::{AlterTable, DropColumn, DropDatabase, DropTable, Truncate};
+    if !statement.is_skipped()
+        || !matches!(
+            statement.ddl.kind,
+            Truncate | DropColumn | AlterTable | DropTable | DropDatabase
+        )
+    {
+        return None;
+    }
+    let names = statement.ddl.steps.iter().flat_map(DdlStep::tables);
+    let table = names
+        .filter_map(|name| statement.outcome.table(name))
+        .find(|table| table.state.is_staged)?;
+    let reason = format!("a staging table replaces {}", table.target_name());
+    Some(statement.objection(&reason, "the data that skipping this statement should keep"))
+}
+
+/// Describes what only the target has in a table that the source drops; `None` if nothing, or if `on_ddl` gives it up. The statement
+/// may be the last step of a manual swap, in which the source has lost nothing.
+fn discarded_by_drop(draft: &Draft<'_>, statement: &Statement<'_>, table: &TableSchema) -> Planned<Option<String>> {
+    let kind = statement.ddl.kind;
+    let is_wanted = matches!(kind, DdlKind::DropTable | DdlKind::DropDatabase) && draft.settings.on_ddl.applies_explicitly(kind);
+    if is_wanted || table.state.is_staged {
+        return Ok(None);
+    }
+    let name = table.target_name();
+    let Some(current) = draft.definition(name)? else {
+        return Ok(None);
+    };
+    let foreign = ForeignParts::new(table, &current, &[&statement.target_definition(table)]);
+    let others = statement.other_writers(draft, table)?;
+    let own_column = foreign
+        .stored_columns(&current)
+        .find(|column| !others.iter().any(|other| other.accounts_for(column)));
+    let lost = match own_column {
+        _ if surplus_rows(table) == SurplusRows::Kept => format!("the archived rows of {name}"),
+        Some(column) => format!("column `{column}` of {name}, which only the target has"),
+        None => return Ok(None),
+    };
+    Ok(draft.has_rows(name, RowSet::All)?.then_some(lost))
+}
+
+/// Describes the rows that only the target has in a table that the source truncates; `None` if it keeps no such rows, or if `on_ddl`
+/// gives them up.
+fn discarded_by_truncate(draft: &Draft<'_>, table: &TableSchema) -> Planned<Option<String>> {
+    if draft.settings.on_ddl.applies_explicitly(DdlKind::Truncate) || surplus_rows(table) != SurplusRows::Kept {
+        return Ok(None);
+    }
+    let name = table.target_name();
+    Ok(draft
+        .has_rows(name, RowSet::All)?
+        .then(|| format!("the archived rows of {name}")))
+}
+
+/// Whether both tables of an `EXCHANGE PARTITION` have exactly the source's rows on the target, in the same partitions.
+fn can_exchange(draft: &Draft<'_>, statement: &Statement<'_>, names: [&TableName; 2]) -> Planned<bool> {
+    if !statement.applies() || !statement.ddl.session.server.is_like(draft.settings.server) {
+        return Ok(false);
+    }
+    let mut layouts = Vec::new();
+    for name in names {
+        let table = statement.known(name)?;
+        let has_all_columns = table.map.as_ref().is_none_or(|map| map.columns.is_empty());
+        if !statement.outcome.is_complete(name)
+            || !has_all_columns
+            || react(draft, statement, table, TableEvent::ExchangePartition)? != Reaction::Apply
+        {
+            return Ok(false);
+        }
+        let current = draft.definition(table.target_name())?.unwrap_or_default();
+        layouts.push((current.columns.len(), current.indexes.len()));
+    }
+    // The server refuses the exchange if only one of the tables has a column or an index of its own.
+    Ok(layouts[0] == layouts[1])
+}

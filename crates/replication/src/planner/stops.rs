@@ -1,0 +1,98 @@
+//! The diagnostics that several parts of the planner, or the executor of a resynchronization, have in common.
+
+use peer_schema::definition::{ServerVersion, for_target};
+use peer_schema::sql::name::TableName;
+use peer_schema::table::TableSchema;
+
+use crate::diagnostic::redactable::Redactable;
+use crate::diagnostic::{Action, Diagnostic, ErrorCode, Remedy};
+use crate::redactable;
+
+pub(super) fn unsuitable(
+    table: &TableName,
+    found: impl Into<Redactable>,
+    expected: impl Into<String>,
+    fix: impl Into<Action>,
+) -> Diagnostic {
+    Diagnostic::new(
+        ErrorCode::Unsuitable,
+        format!("table {table} on the target"),
+        found,
+        expected,
+        fix,
+    )
+}
+
+/// Returns a diagnostic whose sentence has the source's statement as its subject, and `outcome` as its predicate.
+pub fn schema_change_diagnostic(
+    code: ErrorCode,
+    gtid: &str,
+    statement: &Redactable,
+    outcome: &Redactable,
+    fix: impl Into<Action>,
+) -> Diagnostic {
+    let sentence = redactable!("transaction {gtid} on the source, `{}`, {}", statement, outcome);
+    Diagnostic::stating(code, format!("transaction {gtid}"), sentence, fix).with_transaction(gtid)
+}
+
+/// # Errors
+/// The target table has a feature for which the server has no equivalent.
+pub fn require_features(table: &TableSchema, server: ServerVersion) -> Result<(), Diagnostic> {
+    let missing = for_target(&table.definition, &table.name.table, server).missing;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(unsuitable(
+        &table.name,
+        Redactable::sensitive(format!("{server} has no equivalent of {}", missing.join(", or of "))),
+        "a definition that the target can express",
+        "create the table on the target yourself without this feature",
+    ))
+}
+
+/// The rows that a resynchronization deletes or overwrites only if an operator has asked for it.
+#[derive(Clone, Copy, Debug)]
+pub enum ProtectedRows {
+    /// Surplus rows in a table whose provenance is unconfirmed.
+    Unconfirmed,
+    /// Rows that a wider boundary would newly cover.
+    Gained,
+    /// Differing rows in a keyless table that has columns of its own.
+    Irreplaceable,
+    /// Rows outside the boundary that have the keys of source rows.
+    Outside,
+}
+
+impl ProtectedRows {
+    pub fn diagnostic(self, table: &TableName) -> Diagnostic {
+        let (found, expected, note) = match self {
+            Self::Unconfirmed => (
+                "rows that the source lacks, and that the job has archived or may not have written",
+                "only the job's rows, because the table must be resynchronized",
+                "Only merge = true in the table's rule keeps these rows.",
+            ),
+            Self::Gained => (
+                "rows that match only the new `where`, and that the job may not have written",
+                "only the job's rows within its `where`",
+                "To keep these rows, undo the update or set merge = true.",
+            ),
+            Self::Irreplaceable => (
+                "differing rows without a key, whose replacement would discard the columns that only the target has",
+                "a key, by which the rows can be updated in place",
+                "First save the values of those columns.",
+            ),
+            Self::Outside => (
+                "rows outside the job's `where` that have the keys of source rows",
+                "other keys in rows that the job may not have written",
+                "To keep those rows, first change their keys.",
+            ),
+        };
+        unsuitable(table, found, expected, Action::from(Remedy::ResyncTable).note(note)).with_table(table)
+    }
+}
+
+/// Returns the diagnostic for a source table that has a `Notice::LostRows`.
+pub fn lost_rows_diagnostic(table: &TableSchema) -> Diagnostic {
+    let found = format!("that it was dropped, and created again without the rows of {}", table.name);
+    unsuitable(table.target_name(), found, "the rows of every shard", Remedy::ResyncTable).with_table(table.target_name())
+}
