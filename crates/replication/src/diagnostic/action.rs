@@ -170,6 +170,15 @@ pub(crate) struct ActionParts {
 #[serde(from = "ActionJson", into = "ActionJson")]
 pub struct Action(Box<ActionParts>);
 
+/// Returns the name of a table's backup with this number, from 1. It is in a separate schema, because constraint names are unique per
+/// schema and would collide with those of the new table.
+pub(crate) fn backup_name(table: &TableName, number: u32) -> TableName {
+    const NAME_CHARS_MAX: usize = 64;
+    let suffix = if number == 1 { "_before_peer".to_owned() } else { format!("_before_peer{number}") };
+    let kept: String = table.schema.chars().take(NAME_CHARS_MAX - suffix.len()).collect();
+    TableName::new(kept + &suffix, &table.table)
+}
+
 /// A part of an [`Action`] on a terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActionLine {
@@ -184,19 +193,14 @@ impl Action {
         Self::sql(format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(table)))
     }
 
-    /// Moves a table out of the way and keeps its rows. The table goes into a separate schema, because constraint names are unique per
-    /// schema and would collide with those of the new table.
+    /// Moves a table out of the way and keeps its rows.
     pub fn rename_to_backup(table: &TableName) -> Self {
-        const NAME_CHARS_MAX: usize = 64;
-        const SUFFIX: &str = "_before_peer";
-        let kept: String = table.schema.chars().take(NAME_CHARS_MAX - SUFFIX.len()).collect();
-        let schema = format!("{kept}{SUFFIX}");
-        let create = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&schema));
-        let rename = format!(
-            "RENAME TABLE {} TO {}",
-            quote::table(table),
-            quote::qualified(&schema, &table.table)
-        );
+        Self::rename(table, &backup_name(table, 1))
+    }
+
+    pub(crate) fn rename(table: &TableName, to: &TableName) -> Self {
+        let create = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&to.schema));
+        let rename = format!("RENAME TABLE {} TO {}", quote::table(table), quote::table(to));
         Self::sql(create).then(Self::sql(rename))
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod message;
 pub mod nearest_name;
 pub mod redactable;
 
+pub(crate) use action::backup_name;
 pub use action::{Action, ActionLine, Remedy, Side};
 pub use disposition::Disposition;
 pub use error_code::{ErrorCode, ParseErrorCodeError};

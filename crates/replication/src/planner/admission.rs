@@ -9,6 +9,7 @@ use crate::planner::draft::Draft;
 use crate::planner::expectation::require_suitable;
 use crate::planner::plan::{Halt, Planned};
 use crate::planner::resync::{self, CopyStart};
+use crate::planner::safeguards;
 use crate::planner::step::Step;
 use crate::planner::stops::{require_features, unsuitable};
 use crate::planner::writers::{self, Writer};
@@ -168,7 +169,7 @@ fn use_existing(
                 name,
                 "existing rows and no key to match them with the source's rows",
                 "a table that has a key or is empty, because existing_table = \"merge\" matches rows by key",
-                Action::rename_to_backup(name),
+                safeguards::move_to_backup(draft, name)?,
             )
             .into());
         }
@@ -180,7 +181,7 @@ fn use_existing(
         }
         if must_be_empty && old_rows.is_none() && draft.has_rows(name, RowSet::All)? {
             let expected = "a table that is empty or does not exist, because the table is about to be copied";
-            return Err(unsuitable(name, "existing rows", expected, Action::rename_to_backup(name)).into());
+            return Err(unsuitable(name, "existing rows", expected, safeguards::move_to_backup(draft, name)?).into());
         }
         resync::raise_counter(draft, table, &current)?;
     }

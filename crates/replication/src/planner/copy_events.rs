@@ -7,7 +7,6 @@ use peer_schema::table::{RowProvenance, TableSchema};
 use crate::contract::ForeignParts;
 use crate::copy::deferred_indexes;
 use crate::ddl::takeover::definition_hash;
-use crate::diagnostic::Action;
 use crate::planner::admission::relatives;
 use crate::planner::draft::{Draft, Event};
 use crate::planner::plan::Planned;
@@ -121,6 +120,22 @@ impl Event for StagingEnd<'_> {
     }
 }
 
+/// These tables have left the job while they had staging tables. Their live tables stay.
+#[derive(Debug)]
+pub struct AbandonedStaging(pub(super) Vec<TableSchema>);
+
+impl Event for AbandonedStaging {
+    type Outcome = ();
+
+    fn draft(&self, draft: &mut Draft<'_>) -> Planned<()> {
+        for table in &self.0 {
+            draft.push(Step::DropStagingTable(table.target_name().clone()))?;
+            draft.push(Step::RestoreConstraints(Box::new(table.live_target_definition().into_owned())))?;
+        }
+        Ok(())
+    }
+}
+
 /// Stops if the live table has been altered since its staging table was created.
 fn require_unaltered(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
     let name = table.target_name();
@@ -136,7 +151,7 @@ fn require_unaltered(draft: &Draft<'_>, table: &TableSchema) -> Planned<()> {
         name,
         "that it was altered while its new copy was filled",
         "an unchanged definition, because the new copy is about to replace the table",
-        Action::rename_to_backup(name),
+        safeguards::move_to_backup(draft, name)?,
     )
     .into())
 }

@@ -35,7 +35,7 @@ mod surveys;
 mod table_set;
 mod writers;
 
-pub use copy_events::{Clearing, CopyRestart, RestartedCopy, StagingEnd, StagingStart};
+pub use copy_events::{AbandonedStaging, Clearing, CopyRestart, RestartedCopy, StagingEnd, StagingStart};
 pub use draft::{Draft, Event, plan};
 pub use expectation::{Cause, Expectation};
 pub use facts::{ObservedTable, Question, Refusal, RowSearch, TargetFacts};

@@ -82,7 +82,7 @@ pub(super) fn prepare(
         && tenancy.decide(key_event.unwrap_or(TableEvent::RedefineKey)) == Reaction::Stop
     {
         let found = format!("{difference}, while {}", safeguards::describe(table, others));
-        return Err(unsuitable(&name, found, "the source's key", safeguards::set_aside(table, others)).into());
+        return Err(unsuitable(&name, found, "the source's key", safeguards::set_aside(draft, table, others)?).into());
     }
     let reconciliation = Reconciliation {
         tenancy,
@@ -97,7 +97,7 @@ pub(super) fn prepare(
     };
     let mut expected = reconciliation
         .expected()
-        .map_err(|conflict| safeguards::column_conflict(table, others, &current, &conflict))?;
+        .map_err(|conflict| safeguards::column_conflict(draft, table, others, &current, &conflict))?;
     safeguards::require_intact_keys(&name, &current, &foreign, expected.change())?;
     if let Some(known) = known {
         require_unused_columns(draft, known, &current, &expected.claimed_columns)?;
@@ -164,7 +164,7 @@ pub(super) fn admit_shard(draft: &mut Draft<'_>, table: &TableSchema, others: &[
     };
     let expected = reconciliation
         .expected()
-        .map_err(|conflict| safeguards::column_conflict(table, others, &current, &conflict))?;
+        .map_err(|conflict| safeguards::column_conflict(draft, table, others, &current, &conflict))?;
     let alteration = alteration(&on_target, expected, LOSSLESS_MODE);
     alter(draft, alteration, on_target, expectation::ALTER_TO_MATCH.into())?;
     Ok(true)

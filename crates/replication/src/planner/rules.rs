@@ -153,6 +153,7 @@ impl Tenancy {
             // 2. Values that the source cannot restore are discarded only by an explicit DROP COLUMN in a table without other rows.
             E::DropColumn if !self.has_other_rows() => Apply,
             E::NarrowColumn | E::DropColumn | E::LoseColumn if has_foreign_rows || self.has_history() => Skip,
+            E::DropColumn if self.attributes.owned_rows == OwnedRows::ByKey => Skip,
             E::LoseColumn if self.has_indistinct_rows() => Skip,
             E::NarrowColumn | E::DropColumn | E::LoseColumn => Apply,
 

@@ -8,9 +8,9 @@ use peer_schema::table::{TableSchema, TargetRole};
 
 use crate::contract::{ForeignParts, RowSet, SurplusRows, affected_by_gap, holds_only_current_rows, surplus_rows};
 use crate::diagnostic::redactable::Redactable;
-use crate::diagnostic::{Action, Diagnostic, Remedy};
+use crate::diagnostic::{Action, Remedy, backup_name};
 use crate::planner::draft::Draft;
-use crate::planner::plan::Planned;
+use crate::planner::plan::{Halt, Planned};
 use crate::planner::reconciliation::ColumnConflict;
 use crate::planner::rules::Tenancy;
 use crate::planner::stops::unsuitable;
@@ -66,7 +66,7 @@ pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) ->
         name,
         "rows outside the job's `where`",
         expected,
-        Action::rename_to_backup(name),
+        move_to_backup(draft, name)?,
     )
     .into())
 }
@@ -122,9 +122,18 @@ pub(super) fn describe(table: &TableSchema, others: &[Writer]) -> String {
     format!("{} ({}) {rows}", table.target_name(), table.contract().kind())
 }
 
+/// Returns the fix that moves a table out of the way, to a name that no earlier backup has.
+pub(super) fn move_to_backup(draft: &Draft<'_>, table: &TableName) -> Planned<Action> {
+    let mut number = 1;
+    while draft.exists(&backup_name(table, number))? {
+        number += 1;
+    }
+    Ok(Action::rename(table, &backup_name(table, number)))
+}
+
 /// Returns the fix for a change that the table's other rows cannot follow.
-pub(super) fn set_aside(table: &TableSchema, others: &[Writer]) -> Action {
-    let mut fix = Action::rename_to_backup(table.target_name());
+pub(super) fn set_aside(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<Action> {
+    let mut fix = move_to_backup(draft, table.target_name())?;
     if table.contract().target() == TargetRole::Active {
         fix = Action::sql("SET sql_log_bin = 0").then(fix);
     }
@@ -133,26 +142,24 @@ pub(super) fn set_aside(table: &TableSchema, others: &[Writer]) -> Action {
     }
     let has_other_job = others.iter().any(|other| other.job.is_some());
     let note = if has_other_job {
-        "Rename it only once for all jobs."
+        "If several jobs print this statement, run it only once."
     } else {
         ""
     };
-    fix.then(Remedy::Resync).note(note)
+    Ok(fix.then(Remedy::Resync).note(note))
 }
 
 /// `current` is the real definition of the target table.
-pub(super) fn column_conflict(
-    table: &TableSchema,
-    others: &[Writer],
-    current: &TableDefinition,
-    conflict: &ColumnConflict,
-) -> Diagnostic {
+pub(super) fn column_conflict(draft: &Draft<'_>, table: &TableSchema, others: &[Writer], current: &TableDefinition, conflict: &ColumnConflict) -> Halt {
     let name = table.target_name();
     let [found, wanted] =
         [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
     let fix = if conflict.shard.is_some() {
         // A conversion in place would change the values of shards that still have the old type, or that never get the new one.
-        set_aside(table, others)
+        match set_aside(draft, table, others) {
+ Ok(fix) => fix,
+ Err(question) => return question,
+ }
     } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
         let mut kept = conflict.current.clone();
         while current.column(&kept.name).is_some() {
@@ -175,9 +182,7 @@ pub(super) fn column_conflict(
     unsuitable(
         name,
         Redactable::sensitive(found),
-        "a column that can store the values of all writers",
-        fix,
-    )
+        "a column that can store the values of all writers", fix).into()
 }
 
 /// Stops if `change` would damage a unique key that only the target has. `current` is the real definition.

@@ -15,6 +15,7 @@ use crate::ddl::DdlAction;
 use crate::diagnostic::{Action, Diagnostic, ErrorCode};
 use crate::job::backlog::UpdateGap;
 use crate::planner::admission::{self, Admission};
+use crate::planner::copy_events::AbandonedStaging;
 use crate::planner::draft::{Draft, Event};
 use crate::planner::plan::{Planned, TargetSettings, gather};
 use crate::planner::resync::{self, CopyStart};
@@ -131,15 +132,15 @@ impl TableSetChange {
         self.next = Some(position + 1);
     }
 
-    /// Returns the progress to commit, without its number, and the steps that follow the commit.
-    pub fn finish(mut self) -> (Progress, Vec<Step>) {
+    /// Returns the progress to commit, without its number, and the event that follows the commit.
+    pub fn finish(mut self) -> (Progress, AbandonedStaging) {
         let Some(mut change) = self.update else {
             let first = Progress {
                 tables: self.tables,
                 copy: self.copy,
                 ..self.before
             };
-            return (first, Vec::new());
+            return (first, AbandonedStaging(Vec::new()));
         };
         for (by, table) in change.copied.iter_mut().zip(self.tables.drain(self.first_affected..)) {
             by.table = table;
@@ -151,15 +152,8 @@ impl TableSetChange {
                 .any(|by| by.table.name == table.name && by.table.has_same_destination(table))
         };
         let is_given_up = |table: &&TableSchema| table.state.is_staged && change.affects(&table.name) && !is_kept(table);
-        let detach = |table: &TableSchema| {
-            let live = table.live_target_definition().into_owned();
-            [
-                Step::DropStagingTable(live.name.clone()),
-                Step::RestoreConstraints(Box::new(live)),
-            ]
-        };
-        let steps = self.before.tables.iter().filter(is_given_up).flat_map(detach).collect();
-        (change.progress_after(self.before, self.copy), steps)
+        let given_up = self.before.tables.iter().filter(is_given_up).cloned().collect();
+        (change.progress_after(self.before, self.copy), AbandonedStaging(given_up))
     }
 
     fn others(&self, draft: &Draft<'_>, table: &TableSchema) -> Planned<Vec<Writer>> {

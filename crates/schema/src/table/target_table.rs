@@ -13,7 +13,7 @@ use crate::stable_hash::hash64;
 use crate::table::contract::{Contract, RowHistory, RowProvenance, TargetRole};
 use crate::table::mapping::{MappedColumn, TableMap, TargetColumn};
 use crate::table::reshape;
-use crate::table::schema::{Column, ColumnKind, TableSchema};
+use crate::table::schema::{Column, ColumnKind, ResyncCommand, TableSchema};
 use crate::table::transform::{ADDED_TEXT_CHARS, ColumnRole, Constant, Mask, OnDelete, Transforms};
 
 impl TableSchema {
@@ -108,6 +108,18 @@ impl TableSchema {
         let mut history = self.contract().history().clone();
         amend(&mut history);
         self.set_contract(self.contract().target(), history);
+    }
+
+    /// Records that a resynchronization has removed the rows of earlier rules. If an operator has asked for it, and it has left no
+    /// surplus row, all rows within the boundary are now the job's.
+    pub fn end_resync(&mut self, has_surplus_rows: bool) {
+        let is_confirmed = self.state.resync_command == Some(ResyncCommand::Explicit) && !has_surplus_rows;
+        self.amend_contract(|history| {
+            history.former_conditions.clear();
+            if is_confirmed && history.provenance == RowProvenance::Unconfirmed {
+                history.provenance = RowProvenance::Own;
+            }
+        });
     }
 
     /// Returns the key columns that servers may sort differently. Only numbers and temporal values sort alike everywhere.

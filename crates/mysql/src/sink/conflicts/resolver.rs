@@ -357,9 +357,11 @@ impl<'a> ConflictResolver<'a> {
         advance(&mut row);
         let mut next = progress.next();
         let table = progress.table(step.chunk.table)?;
-        if row.is_done && !table.contract().history().former_conditions.is_empty() {
-            let mut table = table.clone();
-            table.amend_contract(|history| history.former_conditions.clear());
+        let mut ended = row.is_done.then(|| table.clone());
+        if let Some(ended) = &mut ended {
+            ended.end_resync(row.resync.left > 0);
+        }
+        if let Some(table) = ended.filter(|ended| ended != table) {
             let mut edit = ProgressEdit::new(progress.get());
             edit.tables
                 .set(&progress.get().tables, Some(step.chunk.table.0 as usize), table);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use peer_replication::diagnostic::Severity;
 use peer_replication::ids::Seq;
-use peer_replication::planner::{Notice, Plan, TableSetChange, plan};
+use peer_replication::planner::{Notice, TableSetChange, plan};
 use peer_replication::stream::{CopyPlan, Progress, ScopeChange};
 use peer_schema::sql::name::TableName;
 use tracing::info;
@@ -63,7 +63,7 @@ pub(crate) async fn update(scope: &ScopeChange, committer: &mut Committer, regis
     }
     let mut runner = prepare(&mut change, committer, registry, Arc::default()).await?;
     inside.extend(settle_lost_rows(scope, committer).await?);
-    let (mut progress, steps) = change.finish();
+    let (mut progress, abandoned) = change.finish();
     let made = progress
         .copy
         .iter()
@@ -71,15 +71,7 @@ pub(crate) async fn update(scope: &ScopeChange, committer: &mut Committer, regis
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     progress.seq = progress.seq.next();
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
-    runner
-        .run(committer, |_, _, _| {
-            Ok(Plan {
-                steps: steps.clone(),
-                notes: Vec::new(),
-                outcome: (),
-            })
-        })
-        .await?;
+    runner.run(committer, |settings, _, facts| plan(settings, &abandoned, facts)).await?;
     runner.close(committer).await?;
     let (owner, progress) = committer.owner_and_progress();
     registry.register_all(owner, &progress.get().tables).await?;

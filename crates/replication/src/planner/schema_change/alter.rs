@@ -109,7 +109,7 @@ pub(super) fn assess(draft: &mut Draft<'_>, statement: &Statement<'_>, step: &Dd
     if on_key == Reaction::Stop {
         if !change.has_new_key_already() {
             return Err(statement
-                .forbidden(before, &others, safeguards::set_aside(before, &others))
+                .forbidden(before, &others, safeguards::set_aside(draft, before, &others)?)
                 .into());
         }
         resync_reason = Some("an operator or another shard has given the table its new key".into());
@@ -175,7 +175,7 @@ fn adapt_to_other_rows(
     if has_source_definition || is_missing || statement.ddl.intent.removes_rows() {
         return Ok(ColumnDoubts::default());
     }
-    let mut doubts = change.reconcile(after, tenancy, others, &statement.attempt)?;
+    let mut doubts = change.reconcile(draft, after, tenancy, others, &statement.attempt)?;
     let current = &change.alteration().current;
     for column in current
         .columns

@@ -17,7 +17,7 @@ use crate::planner::schema_change::renames;
 use crate::planner::schema_change::review::{Exchange, Review};
 use crate::planner::schema_change::statement::{DdlMode, Statement};
 use crate::planner::step::Step;
-use crate::planner::{admission, writers};
+use crate::planner::{admission, safeguards, writers};
 use crate::stream::{DdlKind, DdlStep, ExistingRowsAction, Replacement, key_differs};
 
 pub(super) fn plan_steps(draft: &mut Draft<'_>, statement: &mut Statement<'_>, mut review: Review) -> Planned<()> {
@@ -144,7 +144,7 @@ fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut T
     if !is_part && others.is_empty() && !is_mixed(table) {
         if current.take().is_some() {
             if draft.has_rows(&name, RowSet::All)? {
-                return Err(statement.name_conflict(&name).into());
+                return Err(statement.name_conflict(&name, safeguards::move_to_backup(draft, &name)?).into());
             }
             draft.push(Step::DropTable(name))?;
         }

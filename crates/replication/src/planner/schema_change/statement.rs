@@ -228,12 +228,12 @@ impl<'a> Statement<'a> {
     }
 
     /// Returns the error raised when a new table's name is already taken by a non-empty table on the target.
-    pub(super) fn name_conflict(&self, target: &TableName) -> Diagnostic {
+    pub(super) fn name_conflict(&self, target: &TableName, fix: Action) -> Diagnostic {
         unsuitable(
             target,
             redactable!("existing rows when the source ran `{}`", self.ddl.excerpt()),
             "a table that is empty or does not exist",
-            Action::rename_to_backup(target),
+            fix,
         )
     }
 

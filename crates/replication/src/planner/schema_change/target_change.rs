@@ -199,9 +199,7 @@ impl TargetChange {
     }
 
     /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
-    pub(super) fn reconcile(
-        &mut self,
-        table: &mut TableSchema,
+    pub(super) fn reconcile(&mut self, draft: &Draft<'_>, table: &mut TableSchema,
         tenancy: Tenancy,
         others: &[Writer],
         attempt: &Attempt,
@@ -228,7 +226,7 @@ impl TargetChange {
         };
         let expected = reconciliation
             .expected()
-            .map_err(|conflict| safeguards::column_conflict(table, others, current, &conflict))?;
+            .map_err(|conflict| safeguards::column_conflict(draft, table, others, current, &conflict))?;
         let wider = Reconciliation {
             may_narrow: false,
             ..reconciliation

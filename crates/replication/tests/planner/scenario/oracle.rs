@@ -1,0 +1,129 @@
+//! What the target must have whenever the jobs have caught up. It follows from the guides, and from the actions alone.
+
+use std::collections::BTreeMap;
+
+use super::setup::{Deletes, Ownership, Setup};
+use super::testbed::{Row, Snapshot};
+
+/// The column that only the target has.
+pub const FOREIGN_COLUMN: &str = "note";
+
+#[derive(Debug, Default)]
+pub struct Oracle {
+    /// The application's rows. No approval covers them.
+    foreign_rows: Vec<Row>,
+    /// The values of `FOREIGN_COLUMN`, by id.
+    notes: BTreeMap<i64, i64>,
+    /// The rows that the source has lost and the target must keep, by id, with the values that it must still have in some column.
+    archived_rows: BTreeMap<i64, Row>,
+    /// The source's rows when the target was last seen to have them.
+    replicated_rows: BTreeMap<i64, Row>,
+    /// The rows that the operator has moved out of the target table.
+    pub saved_rows: Vec<Row>,
+    /// Whether the operator has skipped a statement, or a backlog that may have had a `TRUNCATE`.
+    pub has_skipped: bool,
+}
+
+impl Oracle {
+    pub fn add_foreign_row(&mut self, row: Row) {
+        self.foreign_rows.push(row);
+    }
+
+    pub fn add_note(&mut self, id: i64, value: i64) {
+        self.notes.insert(id, value);
+    }
+
+    /// Records that the target must keep these rows, which the source is about to lose.
+    pub fn archive(&mut self, rows: &[Row]) {
+        for row in rows {
+            let Some(replicated) = self.replicated_rows.get(&row["id"]) else {
+                continue;
+            };
+            // The job may never see a change since then.
+            let mut values = row.clone();
+            values.retain(|column, value| replicated.get(column) == Some(value) && !["id", "g"].contains(&column.as_str()));
+            self.archived_rows.insert(row["id"], values);
+        }
+    }
+
+    /// Records a statement that gives up the values of a column in the archived rows too. `successor` is its new name, if it has one.
+    pub fn replace_column(&mut self, name: &str, successor: Option<&str>) {
+        for row in self.archived_rows.values_mut() {
+            if let Some((value, successor)) = row.remove(name).zip(successor) {
+                row.insert(successor.to_owned(), value);
+            }
+        }
+    }
+
+    /// Records that the operator has agreed to lose what a stop names, and nothing else.
+    pub fn give_up(&mut self, stop: &str) {
+        if stop.contains(&format!("`{FOREIGN_COLUMN}`")) {
+            self.notes.clear();
+        }
+        let names_rows = ["archived rows", "skipping this statement should keep", "rows that the source lacks, and"];
+        if names_rows.iter().any(|words| stop.contains(words)) {
+            self.archived_rows.clear();
+        }
+    }
+
+    /// `sources` has each source table with the name of its target table.
+    pub fn check(&mut self, setup: &Setup, sources: &[(Snapshot, &str)], target: &BTreeMap<String, Snapshot>) -> Result<(), String> {
+        self.check_kept_data(target)?;
+        self.replicated_rows.clear();
+        for (source, name) in sources {
+            let table = target.get(*name).ok_or_else(|| format!("table {name} is missing"))?;
+            for row in source.rows.iter().filter(|row| row["id"] > setup.excluded_max) {
+                let value = |own: &Row, column: &str| own.get(column).or(own.get("h").filter(|_| column == "g")).copied();
+                let is_equal = |own: &Row| source.columns.iter().all(|column| value(own, column) == row.get(column).copied());
+                let found: Vec<&Row> = current_rows(table).filter(|own| own["id"] == row["id"]).collect();
+                if !matches!(found[..], [own] if is_equal(own)) {
+                    return Err(format!("the source has {row:?}, but {name} has {found:?}"));
+                }
+                self.replicated_rows.insert(row["id"], row.clone());
+            }
+        }
+        let may_keep_rows = setup.deletes == Deletes::Skipped
+            || setup.ownership == Ownership::Merge
+            || setup.skips("truncate")
+            || setup.skips("drop-table")
+            || self.has_skipped;
+        for (_, name) in sources.iter().filter(|_| !may_keep_rows) {
+            // The rows of a table that has left the job may stay.
+            let has_source = |id: i64| id < 200 && (id >= 100 || sources.iter().any(|(source, own)| own == name && !is_shard(source)));
+            if let Some(row) = current_rows(&target[*name]).find(|row| has_source(row["id"]) && !self.replicated_rows.contains_key(&row["id"])) {
+                return Err(format!("{name} has the surplus row {row:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn check_kept_data(&self, target: &BTreeMap<String, Snapshot>) -> Result<(), String> {
+        let all_rows = || target.values().flat_map(|table| &table.rows).chain(&self.saved_rows);
+        let with_id = |id: i64| all_rows().filter(move |row| row["id"] == id);
+        for row in &self.foreign_rows {
+            if !with_id(row["id"]).any(|own| row.iter().all(|(column, value)| own.get(column) == Some(value)) && !own.contains_key("deleted_at")) {
+                return Err(format!("the foreign row {row:?} is lost"));
+            }
+        }
+        for (id, values) in &self.archived_rows {
+            if !with_id(*id).any(|own| values.values().all(|value| own.values().any(|found| found == value))) {
+                return Err(format!("the archived row {id} with {values:?} is lost"));
+            }
+        }
+        for (id, note) in &self.notes {
+            if with_id(*id).next().is_some() && !with_id(*id).any(|own| own.get(FOREIGN_COLUMN) == Some(note)) {
+                return Err(format!("the note in row {id} is lost"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn current_rows(table: &Snapshot) -> impl Iterator<Item = &Row> {
+    table.rows.iter().filter(|row| !row.contains_key("deleted_at"))
+}
+
+/// The other shard always has a row.
+fn is_shard(table: &Snapshot) -> bool {
+    table.rows.iter().any(|row| row["id"] >= 100)
+}
