@@ -13,7 +13,7 @@ use peer_cluster::placement::ranking::rank;
 use peer_flow::error::FlowError;
 use peer_flow::metrics::BINLOG_TIME_LEFT;
 use peer_flow::timer::aligned_ticker;
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_mysql::error::Error;
 use peer_mysql::source::binlog::{ReaderOptions, extent};
 use peer_mysql::stages::{DUMP_HEARTBEAT, relay};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use peer_cluster::job_table::JobRecord;
 use peer_mysql::connector::Database;
-use peer_mysql::expiry::login_end_ms;
+use peer_mysql::server::expiry::login_end_ms;
 use peer_replication::ids::NodeId;
 use peer_replication::job::MysqlSink;
 use peer_replication::job::database::DatabaseSpec;

@@ -11,7 +11,7 @@ use peer_cluster::access::Introducer;
 use peer_cluster::check::guard_context;
 use peer_cluster::membership::member::find;
 use peer_flow::error::FlowError;
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_mysql::stages::{MysqlSource, prerequisites};
 use peer_replication::diagnostic::{Action, Diagnostic, Disposition, ErrorCode};
 use peer_replication::ids::{JobId, JobName, NodeId};

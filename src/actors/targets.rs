@@ -12,7 +12,7 @@ use peer_kafka::connection::KafkaConnector;
 use peer_kafka::ownership::KafkaOwnership;
 use peer_kafka::target::KafkaTarget;
 use peer_mysql::connector::Connector;
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_mysql::error::Error;
 use peer_mysql::preflight::{self, WallClock};
 use peer_mysql::sink::ownership::Ownership;

@@ -3,11 +3,11 @@
 
 use itertools::Itertools;
 use peer_flow::login::secrets::{SecretError, SecretStore};
+use peer_mysql::connector::statement_echo::StatementEcho;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::cutover;
 use peer_mysql::cutover::takeover::ServerAccess;
 use peer_mysql::session::Session;
-use peer_mysql::statement_echo::StatementEcho;
 use peer_mysql::topology;
 use peer_replication::check::GrantStatement;
 use peer_replication::cutover::{ServerCommand, ServerReply};

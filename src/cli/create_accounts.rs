@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use peer_flow::login::ServerTrust;
 use peer_flow::login::secrets::{NewPassword, SecretError, SecretStore};
 use peer_mysql::connector::Connector;
-use peer_mysql::login::{issued_certificate, server_public_key};
+use peer_mysql::protocol::login::{issued_certificate, server_public_key};
 use peer_mysql::session::Session;
 use peer_replication::check::{AccountGrants, GrantRequirement, JobGrants};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
@@ -32,7 +32,7 @@ use crate::commands::job::grants::PrintGrants;
 use crate::commands::job::job_or_text::JobOrText;
 use crate::config::job::host_and_port;
 use crate::telemetry::terminal;
-use peer_mysql::grants::Grants;
+use peer_mysql::server::grants::Grants;
 
 /// One account that is about to be created.
 struct NewAccount<'a> {

@@ -12,7 +12,7 @@ use peer_cluster::election::{CandidateStep, ElectionCandidate, ElectionQueue, Le
 use peer_flow::login::secrets::fingerprint;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
-use peer_mysql::error_fix::PRINT_FINGERPRINT;
+use peer_mysql::error::error_fix::PRINT_FINGERPRINT;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::Risk;
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode, is_loopback};

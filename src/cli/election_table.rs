@@ -8,7 +8,7 @@ use peer_cluster::election::{CandidateStep, ElectionQueue};
 use peer_mysql::connector::Database;
 use peer_mysql::error::Error;
 use peer_mysql::session::Session;
-use peer_mysql::session_settings::SessionPurpose;
+use peer_mysql::session::session_settings::SessionPurpose;
 use peer_schema::quote;
 
 const NAME: &str = "name VARCHAR(64) CHARACTER SET ascii NOT NULL PRIMARY KEY";

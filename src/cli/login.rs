@@ -9,12 +9,12 @@ use std::path::PathBuf;
 
 use nix::unistd::{User, geteuid};
 use peer_flow::login::secrets;
-use peer_mysql::authentication::Identity;
 use peer_mysql::connector::{Connector, Database};
 use peer_mysql::error::Error;
-use peer_mysql::local_server::{listens_at, local_addresses};
-use peer_mysql::login::server_certificate;
-use peer_mysql::public_key::PRINT_KEY_FINGERPRINT;
+use peer_mysql::error::error_fix::PRINT_KEY_FINGERPRINT;
+use peer_mysql::protocol::authentication::Identity;
+use peer_mysql::protocol::login::server_certificate;
+use peer_mysql::server::local_server::{listens_at, local_addresses};
 use peer_mysql::session::Session;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::database::{CommandLineLogin, DatabaseSpec, Secret, TlsMode, is_loopback};

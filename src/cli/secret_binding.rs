@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stdin};
 
 use itertools::Itertools;
 use peer_flow::login::ServerTrust;
-use peer_mysql::login::{server_certificate, server_public_key};
+use peer_mysql::protocol::login::{server_certificate, server_public_key};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::database::{DatabaseSpec, TlsMode, address, split_address};
 use peer_schema::printable::one_line;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peer_flow::login::secrets::{ListedSecret, fingerprint, read_ca};
 use peer_flow::login::{ServerTrust, SocketLogin, TrustedCa};
-use peer_mysql::login::{issued_certificate, server_certificate, server_public_key};
-use peer_mysql::public_key::PRINT_KEY_FINGERPRINT;
+use peer_mysql::error::error_fix::PRINT_KEY_FINGERPRINT;
+use peer_mysql::protocol::login::{issued_certificate, server_certificate, server_public_key};
 
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;

@@ -397,6 +397,7 @@ fn start_stage(
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(with_connector(&source), reader.server_uuid().to_owned());
     let merging = interleave_stage::run(InterleaveArgs {
+        spare_session: peer_mysql::source::session::SpareSession::default(),
         urgency: Default::default(),
         held: peer_replication::resync::HeldChunks::default(),
         answers: watch::Sender::default(),

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use mysql_async::prelude::Queryable;
-use peer_mysql::activity::Process;
 use peer_mysql::error::Error;
 use peer_mysql::schema::inspect;
+use peer_mysql::server::activity::Process;
 use peer_mysql::session::Session;
 use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome};
 use peer_mysql::stages::ChunkTasks;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer_mysql::activity::Process;
 use peer_mysql::schema::inspect;
+use peer_mysql::server::activity::Process;
 use peer_mysql::session::Session;
 use peer_mysql::source::chunks::{ChunkReader, KeyRange, ReadOutcome, ScanRequest};
 use peer_mysql::source::session;

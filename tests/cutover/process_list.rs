@@ -1,7 +1,7 @@
 //! A switch concludes from the process list that the applications are gone, so that list must be complete.
 
-use peer_mysql::activity;
 use peer_mysql::error::Error;
+use peer_mysql::server::activity;
 use peer_mysql::session::Session;
 
 use crate::support::servers::{self, Server};

@@ -1,7 +1,7 @@
 //! A job does not depend on the global values of session variables.
 
 use peer_mysql::session::Session;
-use peer_mysql::session_settings;
+use peer_mysql::session::session_settings;
 
 use crate::support::cluster::TestCluster;
 use crate::support::hostile_settings;

@@ -5,7 +5,7 @@
 use mysql_async::prelude::Queryable;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
-use peer_mysql::session_settings::SessionPurpose;
+use peer_mysql::session::session_settings::SessionPurpose;
 use peer_mysql::source::chunks::{ChunkReader, FilterOracle, FilterQuery, KeyRange, ReadOutcome};
 use peer_schema::filter::RowFilter;
 use peer_schema::row::Row;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use peer::transport::https::HttpsCertificate;
-use peer_mysql::expiry::login_end_ms;
+use peer_mysql::server::expiry::login_end_ms;
 use regex::Regex;
 use rustls::ServerConfig;
 use serde_json::{Value, json};

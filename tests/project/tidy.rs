@@ -77,6 +77,30 @@ const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("lettre::", &["alerting", "config"]),
 ];
 
+/// What reads facts for the planner, and runs its steps.
+const EXECUTOR_FILES: &[&str] = &[
+    "crates/mysql/src/sink/ddl/runner.rs",
+    "crates/mysql/src/sink/ddl/executor.rs",
+    "crates/mysql/src/sink/ddl/schema_change.rs",
+    "crates/mysql/src/sink/ddl/table_set.rs",
+    "crates/mysql/src/sink/ddl/copy_events.rs",
+    "crates/mysql/src/sink/tables/facts.rs",
+];
+
+/// Every way from a table to its kind, its attributes or what they are derived from.
+const TABLE_ATTRIBUTES: &[&str] = &[
+    "TableAttributes",
+    "contract()",
+    "::contract::",
+    "transforms()",
+    "TargetRole",
+    "RowProvenance",
+    "DeletedRows",
+    "OwnedRows",
+    ".merge",
+    ".filter.is_",
+];
+
 struct Source {
     /// Relative to the repository.
     path: String,
@@ -107,7 +131,9 @@ fn sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths = Vec::new();
     collect(&root.join("src"), &mut paths);
-    collect(&root.join("crates"), &mut paths);
+    for member in fs::read_dir(root.join("crates")).unwrap() {
+        collect(&member.unwrap().path().join("src"), &mut paths);
+    }
     paths.sort();
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).unwrap();
@@ -253,16 +279,63 @@ fn source_sessions_are_opened_with_timeouts() {
 #[test]
 fn process_list_table_is_queried_in_one_module() {
     // The query in `positions.rs` runs only on MariaDB.
-    let allowed = ["crates/mysql/src/activity.rs", "crates/mysql/src/source/binlog/positions.rs"];
+    let allowed = [
+        "crates/mysql/src/server/activity.rs",
+        "crates/mysql/src/source/binlog/positions.rs",
+    ];
     let mut sources = sources();
     sources.retain(|source| !allowed.contains(&source.path.as_str()));
     let breaches = violations_in(&sources, |_, line| {
         named(&line.to_lowercase(), &["information_schema.processlist"])
     });
     assert_clean(
-        "use `peer_mysql::activity`, because this query can fail on MySQL 9.7",
+        "use `peer_mysql::server::activity`, because this query can fail on MySQL 9.7",
         &breaches,
     );
+}
+
+#[test]
+fn every_module_of_the_mysql_crate_is_in_a_folder() {
+    let is_loose = |name: &str| !name.contains('/') && name != "lib.rs";
+    let breaches = files_matching(|source| source.path.strip_prefix("crates/mysql/src/").is_some_and(is_loose));
+    assert_clean("the top of `crates/mysql/src` has only folders", &breaches);
+}
+
+/// The compiler keeps other modules from `Tenancy::decide`, and `decisions_have_no_effects` keeps `async fn` from the planner.
+#[test]
+fn rules_are_private_to_the_planner() {
+    let breaches = violations_in(&sources(), |source, line| {
+        if source.path == "crates/replication/src/planner/rules.rs" {
+            let is_exported = line.trim_start().starts_with("pub") && (line.contains("fn ") || line.contains("enum "));
+            return if is_exported && !line.contains("pub(super)") {
+                named(line, &["pub"])
+            } else {
+                vec![]
+            };
+        }
+        let mut found = named(line, &["is_replica(", "has_other_writers"]);
+        // Patterns of table names have an `is_exact` of their own.
+        if ["/sink/ddl/", "/sink/tables/", "/planner/", "/contract/", "/table/"]
+            .iter()
+            .any(|folder| source.path.contains(folder))
+        {
+            found.extend(named(line, &["is_exact("]));
+        }
+        if !source.path.starts_with("crates/replication/src/planner/") {
+            found.extend(named(line, &["Reaction::", "Tenancy"]));
+        }
+        found
+    });
+    assert_clean("only the planner decides what happens to a target table", &breaches);
+}
+
+#[test]
+fn executor_does_not_ask_what_kind_a_table_is() {
+    let mut sources = sources();
+    sources.retain(|source| EXECUTOR_FILES.contains(&source.path.as_str()));
+    assert_eq!(sources.len(), EXECUTOR_FILES.len());
+    let breaches = violations_in(&sources, |_, line| named(line, TABLE_ATTRIBUTES));
+    assert_clean("the executor runs steps, and decides nothing", &breaches);
 }
 
 #[test]

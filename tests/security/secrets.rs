@@ -4,8 +4,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use peer_mysql::authentication::Identity;
 use peer_mysql::connector::Connector;
+use peer_mysql::protocol::authentication::Identity;
 use peer_mysql::session::Session;
 use peer_replication::job::database::{DatabaseSpec, Secret, TlsMode};
 use support::accounts;

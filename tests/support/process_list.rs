@@ -5,7 +5,7 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer_mysql::activity::Process;
+use peer_mysql::server::activity::Process;
 
 use super::servers::Server;
 use super::wait::until_async;

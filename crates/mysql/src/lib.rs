@@ -14,56 +14,29 @@
 //! | views, programs and accounts for `peer copy` and `peer switch` | [`objects`] |
 //!
 //! All of them use a [`session::Session`]: one connection that is never reconnected, on which every call has a time limit.
-//! A [`connector::Connector`] has what all logins of a peer share, and [`topology`] finds the server of a site to use.
+//! It logs in through [`protocol`], and [`server`] asks a server about itself. A [`connector::Connector`] has what all logins of a peer share, and [`topology`] finds the server of a site to use.
 //! [`flavor`] has the differences between servers, and [`error::Error`] says how to react to each failure.
 //!
 //! The large entry points return boxed futures, because an `async fn` is compiled in each crate that awaits it.
 
 #![warn(unreachable_pub)]
 
-pub mod activity;
-mod address_check;
-pub mod authentication;
-mod base_table;
-mod canonical;
 pub mod connector;
-pub mod credentials;
 pub mod cutover;
-mod driver_proxy;
 pub mod error;
-pub mod error_fix;
-pub mod expiry;
 pub mod flavor;
-pub mod grants;
-pub mod group_primaries;
-pub mod last_fences;
-pub mod local_server;
-pub mod login;
-pub mod meta_schema;
-mod object_lock;
-mod object_store;
+pub mod meta;
 pub mod objects;
-mod packet_socket;
 pub mod preflight;
-pub mod public_key;
-mod registry;
-mod response_guard;
+pub mod protocol;
 pub mod schema;
-mod server_load;
-mod server_message;
+pub mod server;
 pub mod session;
-pub mod session_settings;
 pub mod sink;
 pub mod source;
 pub mod stages;
-pub mod statement_echo;
-mod storage_engine;
-mod suggested_sql;
-mod tls;
 pub mod topology;
-mod unix_socket;
 pub mod verify;
-mod wide_query;
 
 /// Returns this machine's time in microseconds since the Unix epoch. A row that is read from a table gets this as its commit time.
 pub(crate) fn unix_us() -> u64 {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use peer_cluster::job_table::{JobRecord, RegisterWrite};
 use peer_cluster::record_admission;
-use peer_mysql::group_primaries::GroupPrimaries;
+use peer_mysql::connector::group_primaries::GroupPrimaries;
 use peer_replication::ids::{JobName, NodeId};
 use peer_upgrade::job_record::is_outdated;
 use tokio::sync::{mpsc, oneshot, watch};

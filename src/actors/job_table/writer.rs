@@ -20,7 +20,7 @@ use peer_cluster::job_table::operations::{self, Actor, OperationError, WriteResu
 use peer_cluster::job_table::{Cause, Claim, HoldKind, JobRecord, Move, Register, RegisterWrite};
 use peer_cluster::mirror::mirror;
 use peer_flow::disk::StoreError;
-use peer_mysql::group_primaries::GroupPrimaries;
+use peer_mysql::connector::group_primaries::GroupPrimaries;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{ClusterId, JobInstanceId, JobName};
 use peer_replication::job::{ChosenPeer, Setting, Task};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use peer_flow::login::credentials::undefined_secrets;
 use peer_mysql::connector::Connector;
-use peer_mysql::{credentials, login, preflight};
+use peer_mysql::{connector::credentials, preflight, protocol::login};
 use peer_replication::check::{CheckPart, CheckReport, CheckRequest, ClockReading, ConnectFailure};
 use peer_replication::diagnostic::ErrorCode;
 use peer_replication::ids::NodeId;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::ids::{Epoch, JobId};
 use peer_replication::job::{JobSpec, Task};

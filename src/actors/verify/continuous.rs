@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use peer_flow::error::FlowError;
 use peer_flow::timer::ticker;
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_mysql::sink::ownership::{Ownership, ReportKind};
 use peer_mysql::verify::comparison::{self, VerifyArgs, key_text};
 use peer_replication::diagnostic::redactable::Redactable;

@@ -14,7 +14,7 @@ use peer_cluster::placement::{Candidates, database_peers};
 use peer_flow::error::FlowError;
 use peer_flow::sink::Applied;
 use peer_flow::timer::ticker;
-use peer_mysql::credentials;
+use peer_mysql::connector::credentials;
 use peer_mysql::cutover::rejoin::omit_new_columns;
 use peer_mysql::error::Error;
 use peer_mysql::preflight::add_omitted_tables;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use peer_mysql::error::Error;
-use peer_mysql::meta_schema::TARGET_NAME;
+use peer_mysql::meta::meta_schema::TARGET_NAME;
 use peer_mysql::schema::inspect;
 use peer_mysql::session::Session;
 use peer_replication::check::CheckLine;

@@ -2,11 +2,11 @@
 
 use itertools::Itertools;
 use peer_mysql::error::Error;
-use peer_mysql::grants::Grants;
 use peer_mysql::objects::install::{InstallPlan, install};
 use peer_mysql::objects::listing::{self, ListedTable, Listing};
 use peer_mysql::objects::programs::ListedProgram;
 use peer_mysql::objects::{CopyNeeds, MissingPrivileges, accounts, read};
+use peer_mysql::server::grants::Grants;
 use peer_mysql::session::Session;
 use peer_mysql::source::binlog::positions::executed_in_every_form;
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};

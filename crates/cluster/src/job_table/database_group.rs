@@ -1,7 +1,7 @@
 //! A database group: a name for a primary and its replicas, which jobs use in place of a host (docs/guides/database-groups.md).
 //!
 //! It is a register in the job table, under a name that no job can have. `commands::job::group` writes it,
-//! `peer_mysql::group_primaries` resolves it.
+//! `peer_mysql::connector::group_primaries` resolves it.
 
 use std::collections::BTreeMap;
 

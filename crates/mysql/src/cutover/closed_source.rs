@@ -23,7 +23,7 @@ use crate::source::binlog::positions;
 use crate::source::binlog::table_map::table_of;
 use crate::source::session;
 use crate::topology::ServerSet;
-use crate::{credentials, meta_schema};
+use crate::{connector::credentials, meta::meta_schema};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the binlog dump, which sends a heartbeat every second.

@@ -9,9 +9,9 @@ use peer_replication::topology::ServerProbe;
 use peer_replication::topology::WriteMode;
 use peer_schema::quote;
 
-use crate::activity::{self, Process};
 use crate::error::Error;
 use crate::objects::programs;
+use crate::server::activity::{self, Process};
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::upgrade;

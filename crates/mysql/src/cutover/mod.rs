@@ -25,12 +25,12 @@ use crate::error::Error;
 use crate::objects::install::InstallPlan;
 use crate::objects::{listing, programs};
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::store;
 use crate::sink::tables::counters;
 use crate::source::binlog::positions::{self, parse_set};
-use crate::{credentials, object_store, topology};
+use crate::{connector::credentials, meta::object_store, topology};
 
 /// Executes one command on the server `database` of a job's `task`. It must not be a database group. `may_switch` is false if the
 /// login may be used only for the commands that are part of a job.

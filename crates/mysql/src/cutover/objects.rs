@@ -6,7 +6,7 @@ use peer_replication::objects::{InstallReport, ObjectSelector, PackedObjects};
 use peer_replication::ownership::FenceRow;
 
 use crate::error::Error;
-use crate::object_lock::ObjectLock;
+use crate::meta::object_lock::ObjectLock;
 use crate::objects::install::{self, InstallPlan};
 use crate::objects::read;
 use crate::session::Session;

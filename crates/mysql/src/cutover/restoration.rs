@@ -21,7 +21,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
-use crate::object_lock::ObjectLock;
+use crate::meta::object_lock::ObjectLock;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ownership::{Meta, fence_row, progress_store};

@@ -7,12 +7,12 @@ use peer_replication::objects::{AccountName, ItemKind, ObjectKind, ObjectNeed, S
 use peer_replication::topology::{ServerProbe, ServerRole};
 use peer_schema::quote::text_list;
 
-use crate::activity::{self, Process};
-use crate::base_table;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::objects::programs::{self, ListedProgram};
 use crate::objects::{accounts, listing};
+use crate::schema::base_table;
+use crate::server::activity::{self, Process};
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 /// Surveys a server for the given schemas. Triggers are listed in firing order.

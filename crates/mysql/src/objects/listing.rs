@@ -7,11 +7,11 @@ use peer_replication::scope::selection::SYSTEM_SCHEMAS;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::base_table;
 use crate::error::Error;
-use crate::grants::Grants;
-use crate::meta_schema::own_schemas;
+use crate::meta::meta_schema::own_schemas;
 use crate::objects::programs::{self, ListedProgram};
+use crate::schema::base_table;
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

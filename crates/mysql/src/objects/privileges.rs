@@ -10,7 +10,7 @@ use peer_replication::scope::{META_SCHEMA_DEFAULT, shadow_schema};
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::prepared_search::is_xa_used;
 

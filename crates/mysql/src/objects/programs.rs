@@ -7,9 +7,9 @@ use peer_schema::sql::name::TableName;
 use peer_schema::stable_hash::hex256;
 use serde::Serialize;
 
-use crate::base_table::HeldLocks;
 use crate::error::Error;
 use crate::objects::view_guard;
+use crate::schema::base_table::HeldLocks;
 use crate::session::{CALL_TIMEOUT, Session, text_of};
 
 /// The settings under which definitions are read, and `peer`'s own statements run.

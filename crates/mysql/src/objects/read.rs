@@ -6,11 +6,11 @@ use peer_replication::job::JobSpec;
 use peer_replication::objects::{AccountName, ItemKind, ItemName, ObjectSelector, ObjectSet};
 
 use crate::error::Error;
-use crate::grants::Grants;
-use crate::object_store::ObjectRecords;
+use crate::meta::object_store::ObjectRecords;
 use crate::objects::listing::{self, Listing};
 use crate::objects::programs::{self, ListedProgram};
 use crate::objects::{accounts, programs::Lookup};
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::tables;
 

@@ -3,8 +3,8 @@
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::base_table;
 use crate::error::Error;
+use crate::schema::base_table;
 use crate::session::Session;
 
 /// The columns of a sequence, which are integers of any width.

@@ -11,13 +11,13 @@ use peer_replication::job::database::is_loopback;
 use peer_replication::redactable;
 use peer_schema::sql::name::TableName;
 
-use crate::authentication::Identity;
 use crate::connector::Database;
 use crate::error::Error;
-use crate::error_fix::pin_fix;
+use crate::error::error_fix::pin_fix;
 use crate::flavor::hosting::Hosting;
 use crate::flavor::{NEWEST_TESTED, SUPPORTED};
-use crate::grants::Grants;
+use crate::protocol::authentication::Identity;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
 

@@ -7,7 +7,7 @@ use peer_replication::secret::{SecretPolicy, SecretUse};
 use peer_schema::sql::name::TableName;
 
 use crate::connector::Connector;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::source::{session, tables};
 use crate::topology::ServerSet;

@@ -4,9 +4,9 @@ use peer_replication::check::finding::Check;
 use peer_replication::check::{ConnectionBudget, OtherJobs, Shortage};
 use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 
-use crate::activity;
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::server::activity;
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 /// Warns if the jobs on this server may use up its connections. `role` is `source` or `target`.

@@ -36,8 +36,8 @@ use peer_schema::sql::name::TableName;
 
 use crate::connector::Connector;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::log_coverage::LogCoverage;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::prepared_search::is_xa_used;
 use crate::source::session;

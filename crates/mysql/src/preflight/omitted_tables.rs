@@ -11,10 +11,10 @@ use peer_schema::printable::abbreviated_list;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::base_table::NO_SUCH_TABLE;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::access::grant;
+use crate::schema::base_table::NO_SUCH_TABLE;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::working_tables::{WORKING_TABLES, WorkingNames, listed, undecided_fault};
 

@@ -19,7 +19,7 @@ use peer_upgrade::meta_schema::DEFINITION_TABLES;
 
 use crate::connector::Connector;
 use crate::error::Error;
-use crate::meta_schema::{TARGET_NAME, is_missing_object, read_older_job};
+use crate::meta::meta_schema::{TARGET_NAME, is_missing_object, read_older_job};
 use crate::session::Session;
 use crate::topology::ServerSet;
 use peer_replication::job::Task;

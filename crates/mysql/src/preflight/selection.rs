@@ -14,9 +14,9 @@ use peer_schema::sql::name::TableName;
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::omitted_tables::{HiddenScopes, check_working_names};
 use crate::schema::inspect;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::tables;
 

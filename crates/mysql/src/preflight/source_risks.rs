@@ -11,8 +11,8 @@ use peer_schema::printable::abbreviated_list;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::base_table;
 use crate::error::Error;
+use crate::schema::base_table;
 use crate::schema::labels;
 use crate::session::Session;
 

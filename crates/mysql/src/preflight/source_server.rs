@@ -15,13 +15,14 @@ use tokio::time::timeout;
 
 use crate::connector::Database;
 use crate::error::Error;
+use crate::error::suggested_sql::end_prepared;
 use crate::flavor::hosting::Hosting;
-use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive, refused};
 use crate::preflight::other_jobs::meta_schemas;
 use crate::preflight::settings::global_number;
 use crate::preflight::source_sizes::table_bytes;
 use crate::preflight::source_tables::list;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::dump_connection::ReaderOptions;
 use crate::source::binlog::extent::{self, Retention};
@@ -30,7 +31,6 @@ use crate::source::binlog::start_position::{self, TimeSearch};
 use crate::source::binlog::xid::Xid;
 use crate::source::binlog::{listing, positions, start_definitions};
 use crate::source::session;
-use crate::suggested_sql::end_prepared;
 
 /// Time allowed for reading the binary log after the start position. A whole check must finish within seconds.
 const LOG_SCAN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,10 +7,10 @@ use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode};
 use peer_replication::job::{JobSpec, StartPoint};
 use peer_schema::sql::name::TableName;
 
-use crate::activity;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::source_tables::schema_list;
+use crate::server::activity;
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 /// History list length (unpurged transactions) above which the check warns. MySQL has no default limit

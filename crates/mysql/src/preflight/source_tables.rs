@@ -20,19 +20,19 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, TableAttributes, TableSchema};
 
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::error::suggested_sql::{ADD_KEY_NOTE, add_key};
 use crate::preflight::access::{grant, inconclusive, refused};
 use crate::preflight::scan_time::estimate_scan_time;
 use crate::preflight::selection::suggest_table;
 use crate::preflight::settings::global;
 use crate::schema::cascades;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::chunks::lock_privilege::{LOCKS, check_engine_locks};
 use crate::source::tables;
-use crate::suggested_sql::{ADD_KEY_NOTE, add_key};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadableTables {

@@ -13,7 +13,7 @@ use peer_schema::quote;
 use peer_schema::table::{Column, ColumnKind, TableSchema, is_computable};
 
 use crate::error::Error;
-use crate::error_fix::{GENERATE_ON_TARGET, store_plainly};
+use crate::error::error_fix::{GENERATE_ON_TARGET, store_plainly};
 use crate::flavor::Flavor;
 use crate::preflight::settings::global;
 use crate::session::Session;

@@ -15,8 +15,8 @@ use peer_schema::sql::Charset;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, ColumnKind, TableSchema};
 
-use crate::canonical;
 use crate::error::Error;
+use crate::schema::canonical;
 use crate::session::Session;
 
 /// Placeholder for a default value that cannot be determined. A row image that needs this default is refused.

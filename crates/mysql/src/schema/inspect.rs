@@ -15,9 +15,9 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
-pub(crate) use crate::base_table::TABLES_PER_BATCH;
-use crate::base_table::{self, NO_SUCH_TABLE, tables_condition};
 use crate::error::Error;
+pub(crate) use crate::schema::base_table::TABLES_PER_BATCH;
+use crate::schema::base_table::{self, NO_SUCH_TABLE, tables_condition};
 use crate::schema::{cascades, defaults, labels};
 use crate::session::Session;
 

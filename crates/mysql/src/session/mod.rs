@@ -6,6 +6,7 @@
 //! The most widely used methods return boxed futures. Otherwise the driver's state machines would be compiled into every caller.
 
 mod external_proxy;
+pub mod session_settings;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,14 +28,14 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::authentication::Identity;
+use crate::connector::driver_proxy::{self, DriverProxy};
 use crate::connector::{Connector, Database};
-use crate::driver_proxy::{self, DriverProxy};
 use crate::error::Error;
 use crate::flavor::hosting::{self, Hosting};
 use crate::flavor::{Flavor, SUPPORTED};
-use crate::session_settings::{self, BASELINE, SessionPurpose, SessionSetting, SettingChanges};
-use crate::wide_query::{self, TextRow};
+use crate::protocol::authentication::Identity;
+use crate::protocol::wide_query::{self, TextRow};
+use crate::session::session_settings::{BASELINE, SessionPurpose, SessionSetting, SettingChanges};
 
 /// Timeout for connecting, including TLS and authentication. Chosen to allow three SYN retransmissions.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,8 +16,8 @@ use peer_schema::quote;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::activity::{self, Process};
 use crate::error::Error;
+use crate::server::activity::{self, Process};
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::registered_session::blocked_commit;

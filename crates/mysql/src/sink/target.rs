@@ -29,8 +29,8 @@ use crate::sink::table_manager::TableManager;
 use crate::sink::target_server::TargetSpec;
 use crate::sink::target_tables::TargetTables;
 use crate::sink::writer::TransactionWriter;
-use crate::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
+use crate::sink::writer::{CommitQueue, CompletedWork, Work};
 
 #[derive(Debug)]
 pub struct Target {
@@ -109,7 +109,7 @@ impl Target {
     }
 
     pub(super) fn online_changes(&mut self) -> OnlineChanges<'_> {
-        OnlineChanges::new(&mut self.online, &mut self.committer, &mut self.tables, &mut self.queue)
+        OnlineChanges::new(&mut self.online, &mut self.committer, &mut self.tables, self.queue.pool_mut())
     }
 
     /// Whether `OnlineChanges::advance` may have something to do.
@@ -123,7 +123,7 @@ impl Target {
     }
 
     fn writer(&mut self) -> TransactionWriter<'_> {
-        self.queue.lend_if_limited(&mut self.committer);
+        self.queue.pool_mut().lend_if_limited(&mut self.committer);
         TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
     }
 
@@ -229,7 +229,7 @@ impl Target {
     }
 
     pub(super) async fn close_spare_connections(&mut self) -> Result<(), Error> {
-        self.queue.close_spare(self.committer.owner()).await
+        self.queue.pool_mut().close_spare(self.committer.owner()).await
     }
 
     /// Waits for the next event. Never returns if nothing is in flight and no index build is due. Cancel-safe.
@@ -276,7 +276,7 @@ impl Target {
         if is_between {
             self.committer.close_idle().await?;
         }
-        self.queue.close_idle(self.committer.owner()).await
+        self.queue.pool_mut().close_idle(self.committer.owner()).await
     }
 
     pub(super) async fn release_fence(mut self) -> Result<(), Error> {

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use crate::address_check::AddressCheck;
 use crate::connector::Database;
 use crate::error::Error;
+use crate::server::address_check::AddressCheck;
 use crate::session::Session;
 use crate::topology;
 

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::connector::registry::Registry;
 use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::registry::Registry;
 use crate::session::Session;
 use crate::sink::ownership::heartbeats::Heartbeats;
 use crate::sink::ownership::meta::Meta;

@@ -17,7 +17,7 @@ use peer_replication::ddl::DdlPolicy;
 use peer_replication::job::{ExistingTable, MysqlSink};
 use peer_replication::planner::TargetSettings;
 use peer_replication::scope::{AllowedSchemas, ProtectedSchemas};
-use peer_replication::stream::{Progress, RebuildPhase, TxnPart};
+use peer_replication::stream::{Progress, RebuildPhase, ScopeChange, TxnPart};
 use peer_schema::row::{Change, MinimalImages, Row};
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, RowHistory, SchemaId, TableAttributes, TableSchema};
@@ -237,6 +237,8 @@ pub struct TargetTables {
     /// Some images in transit may be minimal.
     may_be_minimal: bool,
     needs_full_images: bool,
+    /// Whether the last stream has ended with a change of scope, which gives no reason to examine the other tables again.
+    are_row_events_known: bool,
 }
 
 impl TargetTables {
@@ -307,6 +309,38 @@ impl TargetTables {
         self.check_triggers(owner).await
     }
 
+    /// Follows a change of scope from the tables `before` to `after`, in which the remaining ones keep their order.
+    pub(crate) async fn follow_scope(
+        &mut self,
+        owner: &mut Owner,
+        session: &mut ApplySession,
+        (before, after): (&[TableName], &[TableSchema]),
+        change: &ScopeChange,
+    ) -> Result<(), Error> {
+        if change.restart.is_some() {
+            return self.register_all(owner, after).await;
+        }
+        if !change.leaving.is_empty() {
+            let leaving: HashSet<&TableName> = change.leaving.iter().collect();
+            let old = std::mem::take(&mut self.tables).into_iter().zip(before);
+            self.tables = old
+                .filter(|(_, name)| !leaving.contains(name))
+                .map(|(table, _)| table)
+                .collect();
+            self.folding.truncate(0);
+            for (id, table) in (0..).map(SchemaId).zip(&self.tables) {
+                if let Some(table) = table {
+                    self.folding.set(id, table.sql.table().schema.clone());
+                }
+            }
+        }
+        let copied: HashSet<&TableName> = change.copied.iter().map(|by| &by.table.name).collect();
+        let changed: Vec<usize> = after.iter().positions(|table| copied.contains(&table.name)).collect();
+        self.refresh(owner, session, after, &changed).await?;
+        self.are_row_events_known = true;
+        Ok(())
+    }
+
     /// Registers the tables at these indexes again, and any that share a target table with them.
     pub(crate) async fn refresh(
         &mut self,
@@ -324,7 +358,10 @@ impl TargetTables {
             .zip(tables)
             .filter(|(_, table)| targets.contains(table.target_name()))
             .collect();
-        for some in changed.chunks(TABLES_PER_BATCH) {
+        for (number, some) in changed.chunks(TABLES_PER_BATCH).enumerate() {
+            if number % CHUNKS_PER_HEARTBEAT == CHUNKS_PER_HEARTBEAT - 1 {
+                owner.send_heartbeat();
+            }
             let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
             let unique = inspect::unique_index_names(&mut *owner.control().await?, &names).await?;
             for (id, table) in some {
@@ -502,6 +539,10 @@ impl TargetTables {
     /// # Errors
     /// The connection is gone.
     pub(crate) async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
+        if std::mem::take(&mut self.are_row_events_known) {
+            self.is_minimal_known = false;
+            return Ok(());
+        }
         self.disable_row_events();
         if !session.accepts_row_events().await? {
             return Ok(());

@@ -11,10 +11,10 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
-use crate::base_table::NO_SUCH_TABLE;
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::schema::base_table::NO_SUCH_TABLE;
 use crate::schema::inspect;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::logged_ddl;
 use crate::source::binlog::scope::LoggedNames;

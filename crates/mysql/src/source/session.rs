@@ -4,14 +4,16 @@
 //! Every session on a source is opened here. Our statements stop waiting for a table lock after a second, and the server aborts a
 //! statement whose result is not being read. `blocking_monitor` monitors statements that may run longer.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::time::sleep;
 
 use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 
 /// Idle time after which a job closes a session that it opens on demand.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -46,6 +48,40 @@ pub async fn prepare(session: &mut Session) -> Result<(), Error> {
 pub(crate) fn close_if_idle(session: &mut Option<Session>) {
     if let Some(idle) = session.take_if(|session| session.idle_time() > IDLE_MAX) {
         tokio::spawn(idle.close());
+    }
+}
+
+/// Passes a session from one statement of a migration to the next, and closes it when none follows.
+#[derive(Clone, Debug, Default)]
+pub struct SpareSession(Arc<Mutex<Option<Session>>>);
+
+impl SpareSession {
+    const IDLE_MAX: Duration = Duration::from_millis(500);
+
+    pub(crate) async fn take_or_connect(&self, spec: &Database) -> Result<Session, Error> {
+        let spare = self.slot().take();
+        let Some(mut session) = spare else {
+            return connect(spec).await;
+        };
+        session.reread_secret(spec)?;
+        Ok(session)
+    }
+
+    /// The session must be as `connect` has left it.
+    pub(crate) fn keep(&self, session: Session) {
+        *self.slot() = Some(session);
+        let spare = self.clone();
+        tokio::spawn(async move {
+            sleep(Self::IDLE_MAX).await;
+            let idle = spare.slot().take_if(|session| session.idle_time() >= Self::IDLE_MAX);
+            if let Some(session) = idle {
+                session.close().await;
+            }
+        });
+    }
+
+    fn slot(&self) -> MutexGuard<'_, Option<Session>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -16,9 +16,9 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
-use crate::meta_schema::own_schemas;
+use crate::meta::meta_schema::own_schemas;
 use crate::schema::{cascades, inspect};
 use crate::session::Session;
 

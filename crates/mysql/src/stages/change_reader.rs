@@ -75,6 +75,7 @@ mod tests {
 
     use super::*;
     use crate::connector::Connector;
+    use crate::source::session::SpareSession;
     use crate::stages::chunk_tasks::ChunkTasks;
     use crate::stages::image_minimizer::ImageMinimizer;
     use crate::stages::interleave_stage::{self, InterleaveArgs};
@@ -127,6 +128,7 @@ mod tests {
             view: watch::Sender::default(),
             spec,
             source,
+            spare_session: SpareSession::default(),
             source_uuid: String::new(),
             copy_from: None,
             tables: Default::default(),

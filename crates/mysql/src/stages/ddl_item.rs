@@ -19,7 +19,7 @@ use peer_schema::table::TableSchema;
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::meta_schema;
+use crate::meta::meta_schema;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::source::binlog::{listing, logged_ddl, positions};
@@ -198,11 +198,15 @@ async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema:
 }
 
 /// Returns a session on the source, after waiting until the schema change is visible there.
-pub(super) async fn session_after(ddl: &Ddl, source: &Database, source_uuid: &str) -> Result<Session, Error> {
+async fn session_after(ddl: &Ddl, source: &Database, source_uuid: &str) -> Result<Session, Error> {
     let mut session = session::connect(source).await?;
-    check_server(session.address(), session.server_uuid(), source_uuid)?;
-    positions::require_visible(&mut session, &TransactionSet::from_iter([ddl.gtid.clone()])).await?;
+    await_visible(&mut session, ddl, source_uuid).await?;
     Ok(session)
+}
+
+pub(super) async fn await_visible(session: &mut Session, ddl: &Ddl, source_uuid: &str) -> Result<(), Error> {
+    check_server(session.address(), session.server_uuid(), source_uuid)?;
+    positions::require_visible(session, &TransactionSet::from_iter([ddl.gtid.clone()])).await
 }
 
 async fn look_up(

@@ -2,6 +2,7 @@
 //!
 //! If the statement is not understood with certainty, its table is looked up on the source and copied again instead.
 
+use crate::source::session::SpareSession;
 use peer_replication::ddl::mask_guard;
 use peer_replication::ddl::online_change::swap_intent;
 use peer_replication::diagnostic::Diagnostics;
@@ -17,10 +18,10 @@ use peer_schema::table::{ColumnKind, TableSchema, reshape};
 use tracing::warn;
 
 use crate::connector::Database;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::schema::{defaults, inspect, labels};
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::system_zone;
 use crate::source::{clearance, tables};
@@ -31,6 +32,7 @@ use crate::stages::ddl_item;
 pub(crate) struct DdlResolver<'a> {
     pub spec: &'a JobSpec,
     pub source: &'a Database,
+    pub spare_session: &'a SpareSession,
     pub tables: &'a [TableSchema],
     pub catalog: &'a Catalog,
     pub source_uuid: &'a str,
@@ -67,7 +69,8 @@ impl<'a> DdlResolver<'a> {
         let Some((name, derivation)) = ddl.steps.iter().find_map(|step| self.derivation(step)) else {
             return Ok(());
         };
-        let mut session = ddl_item::session_after(ddl, self.source, self.source_uuid).await?;
+        let mut session = self.spare_session.take_or_connect(self.source).await?;
+        ddl_item::await_visible(&mut session, ddl, self.source_uuid).await?;
         if ddl.steps.iter().any(|step| matches!(step, DdlStep::Create { .. })) {
             let grants = Grants::read(&mut session).await?;
             if let Some(fault) = clearance::select_fault(&mut session, &grants, &name).await? {
@@ -75,7 +78,7 @@ impl<'a> DdlResolver<'a> {
             }
         }
         let derived = self.derive(&mut session, ddl, &name, derivation).await?;
-        session.close().await;
+        self.spare_session.keep(session);
         match derived {
             Ok(table) => self.finish(ddl, table),
             Err(reason) => {

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use crate::source::session::SpareSession;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use peer_flow::answer_queue::take_all;
@@ -26,7 +27,7 @@ use peer_schema::table::TableSchema;
 use tokio::sync::watch;
 
 use crate::connector::Database;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::source::binlog::delivery::Urgency;
 use crate::stages::chunk_tasks::ChunkTasks;
@@ -63,6 +64,7 @@ pub struct InterleaveArgs {
     /// The job, whose rules decide whether newly created tables are replicated.
     pub spec: JobSpec,
     pub source: Database,
+    pub spare_session: SpareSession,
     pub source_uuid: String,
     /// The position that the stream must reach before any chunk is opened. Before this position, the stream may contain commits
     /// of XA transactions that were prepared before the start. Every later snapshot already includes their rows
@@ -242,6 +244,7 @@ impl InterleaveStage {
         let resolver = DdlResolver {
             spec: &self.args.spec,
             source: &self.args.source,
+            spare_session: &self.args.spare_session,
             tables: &self.args.tables,
             catalog: &self.args.catalog,
             source_uuid: &self.args.source_uuid,

@@ -19,7 +19,7 @@ use peer_schema::table::{SchemaId, TableSchema};
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::error_fix::log_full_rows;
+use crate::error::error_fix::log_full_rows;
 use crate::flavor::Flavor;
 use crate::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::source::chunks::key_oracle::KeyOracle;

@@ -12,11 +12,11 @@ use peer_replication::stream::{BinlogPosition, TransactionSet};
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
+use crate::error::suggested_sql::end_prepared;
 use crate::session::Session;
 use crate::source::binlog::positions::binlog_end;
 use crate::source::binlog::prepared_search::{PreparedSearch, XA_RECOVER_REFUSED, is_xa_used};
 use crate::source::binlog::xid::Xid;
-use crate::suggested_sql::end_prepared;
 
 /// How long to wait for prepared transactions to end. Applications are assumed to keep a transaction prepared for only
 /// milliseconds.

@@ -17,7 +17,7 @@ use crate::schema::inspect;
 use crate::session::Session;
 use crate::source::{session, tables};
 use crate::topology::ServerSet;
-use crate::{credentials, preflight};
+use crate::{connector::credentials, preflight};
 
 /// Connects to the source of a job that has no progress yet, and checks it. Runs on a peer that may run the source task.
 ///

@@ -16,12 +16,12 @@ use peer_schema::table::{SchemaId, TableSchema, is_computable};
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::error_fix::log_full_rows;
+use crate::error::error_fix::log_full_rows;
 use crate::source::chunks::filter_oracle::{FilterOracle, FilterQuery};
 use crate::source::chunks::generated_values::fill;
 use crate::source::clearance::{Clearance, Withheld};
 use crate::stages::source_start::schema_id;
-use crate::{credentials, unix_us};
+use crate::{connector::credentials, unix_us};
 
 #[derive(Debug)]
 pub struct Projector {

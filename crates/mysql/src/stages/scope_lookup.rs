@@ -22,7 +22,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::connector::Database;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::preflight::omitted_tables::require_visible;
 use crate::schema::inspect;

@@ -24,12 +24,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::address_check::AddressCheck;
+use crate::connector::registry::Registry;
 use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::log_coverage::LogCoverage;
-use crate::registry::Registry;
+use crate::server::address_check::AddressCheck;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::dump_connection::ReaderOptions;
 use crate::source::binlog::dumps::{DumpIdentities, Dumps};

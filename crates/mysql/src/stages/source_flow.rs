@@ -5,8 +5,11 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::source::session::SpareSession;
+use crate::unix_us;
 use futures_util::future::BoxFuture;
 use peer_flow::byte_channel::{ByteSender, channel};
 use peer_flow::disk::{RelayLog, SpillFolder};
@@ -32,7 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, info};
 
 use crate::connector::Database;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::preflight::log_coverage;
 use crate::schema::cascades;
@@ -91,6 +94,7 @@ impl Source for MysqlSource {
             guard: self.guard,
             budget_bytes: job.budget_bytes,
             spill: self.spill,
+            spare_session: SpareSession::default(),
             out: job.out,
             watches: job.watches,
             copy_held: requests.copy_held.subscribe(),
@@ -111,6 +115,7 @@ struct SourceStages<'a> {
     guard: Arc<dyn Fn() -> GuardContext + Send + Sync>,
     budget_bytes: usize,
     spill: SpillFolder,
+    spare_session: SpareSession,
     out: ByteSender<Outgoing>,
     watches: &'a SourceWatches,
     copy_held: watch::Receiver<bool>,
@@ -215,7 +220,7 @@ impl SourceStages<'_> {
         loop {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().selector()), start.catalog.clone());
-            let mut session = session::connect(endpoint).await?;
+            let mut session = self.spare_session.take_or_connect(endpoint).await?;
             check_server(session.address(), session.server_uuid(), &start.source_uuid)?;
             clearance
                 .review(&mut session, &start.tables, &start.copy, start.position.gtids(), &start.hint)
@@ -275,6 +280,8 @@ impl SourceStages<'_> {
         let change = source_start::restart(session, &spec, &known, &self.history, tables_read).await?;
         mask_guard::check_scope_change(&change, &known_tables.unwrap_or_default(), &self.spec.scope().selector())?;
         tables_read.send_replace(None);
+        // The skipped part of the log may have statements on objects.
+        self.watches.statement_read_us.store(unix_us(), Ordering::Relaxed);
         self.watches.view.send_modify(|view| view.is_over = true);
         let outgoing = Outgoing::Item(Item::Scope(Box::new(change)));
         let bytes = outgoing.wire_bytes();
@@ -377,6 +384,7 @@ impl SourceStages<'_> {
             view: self.watches.view.clone(),
             spec: self.spec.clone(),
             source: endpoint.clone(),
+            spare_session: self.spare_session.clone(),
             source_uuid: start.source_uuid.clone(),
             copy_from: start.copy_from.clone(),
             catalog: start.catalog.clone(),
@@ -409,7 +417,12 @@ impl SourceStages<'_> {
         let endpoint = &self.database();
         let scope = scope_on_server(&mut session, scope.for_database(self.spec.sink.executes_ddl())).await?;
         self.check_unpublished_cascades(&mut session, &start.tables).await?;
-        session.close().await;
+        if start.copy.iter().all(|row| row.is_done) {
+            self.spare_session.keep(session);
+        } else {
+            // A copy needs its connections for the rows.
+            session.close().await;
+        }
         let interest = Interest::Tables {
             scope: Arc::new(scope.clone()),
             reads_progress: self.spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some()),

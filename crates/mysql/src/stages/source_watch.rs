@@ -15,7 +15,7 @@ use peer_replication::topology::is_urgent;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::session::Session;
 use crate::source::binlog::heartbeat;

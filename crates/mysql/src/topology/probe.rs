@@ -7,11 +7,11 @@ use peer_replication::topology::WriteMode;
 use peer_replication::topology::{Channel, GroupMember, GroupMembership, Purpose, ServerProbe, choose};
 
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::protocol::wide_query::TextRow;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::positions;
 use crate::topology::fence_server;
-use crate::wide_query::TextRow;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeDepth {

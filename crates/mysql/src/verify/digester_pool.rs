@@ -18,7 +18,7 @@ use peer_schema::table::TableSchema;
 use tokio::time::{Instant, sleep};
 
 use crate::connector::Database;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
 use crate::schema::inspect;
 use crate::source::binlog::positions;

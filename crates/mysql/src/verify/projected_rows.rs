@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::error::Error;
 use crate::source::chunks::chunk_reader::ChunkReader;
 use crate::verify::limits::{BUCKET_DIGITS, GROUPS_MAX, WAIT_TIMEOUT, YIELD_DELAY, too_many_differences, yield_timeout};
-use crate::{canonical, unix_us};
+use crate::{schema::canonical, unix_us};
 
 /// The rows of one side that a query selects.
 pub(super) struct ProjectedRows<'a> {

@@ -16,10 +16,10 @@ use peer_schema::row::{Key, Row, RowLayout};
 use peer_schema::table::{Column, ColumnKind, TableSchema};
 use tokio::time::{Instant, sleep};
 
-use crate::base_table;
-use crate::canonical::{encode_key, select_expression, select_rows, select_written};
 use crate::error::Error;
 use crate::flavor::Flavor;
+use crate::schema::base_table;
+use crate::schema::canonical::{encode_key, select_expression, select_rows, select_written};
 use crate::schema::inspect::{self, modern_name};
 use crate::session::Session;
 use crate::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, force_index};

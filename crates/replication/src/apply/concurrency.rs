@@ -1,6 +1,6 @@
 //! How many transactions run on the target at once (docs/algorithms/fenced-commit.md#concurrency).
 //!
-//! Fed by `peer_mysql::sink::writer::commit_queue`. The limit is found by hill climbing on the throughput, and is halved while the
+//! Fed by `peer_mysql::sink::writer::writer_pool`. The limit is found by hill climbing on the throughput, and is halved while the
 //! target is busy. Pure: the caller passes a monotonic time.
 
 use std::time::Duration;

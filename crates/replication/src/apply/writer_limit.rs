@@ -1,6 +1,6 @@
 //! The limit on a job's parallel connections after the target has refused one (docs/algorithms/fenced-commit.md#concurrency).
 //!
-//! Fed by `peer_mysql::sink::writer::commit_queue`. The limit expires, because the shortage may be brief. Pure: the caller passes a
+//! Fed by `peer_mysql::sink::writer::writer_pool`. The limit expires, because the shortage may be brief. Pure: the caller passes a
 //! monotonic time.
 
 use std::time::Duration;

@@ -174,7 +174,11 @@ pub struct Action(Box<ActionParts>);
 /// schema and would collide with those of the new table.
 pub(crate) fn backup_name(table: &TableName, number: u32) -> TableName {
     const NAME_CHARS_MAX: usize = 64;
-    let suffix = if number == 1 { "_before_peer".to_owned() } else { format!("_before_peer{number}") };
+    let suffix = if number == 1 {
+        "_before_peer".to_owned()
+    } else {
+        format!("_before_peer{number}")
+    };
     let kept: String = table.schema.chars().take(NAME_CHARS_MAX - suffix.len()).collect();
     TableName::new(kept + &suffix, &table.table)
 }

@@ -130,7 +130,9 @@ impl Event for AbandonedStaging {
     fn draft(&self, draft: &mut Draft<'_>) -> Planned<()> {
         for table in &self.0 {
             draft.push(Step::DropStagingTable(table.target_name().clone()))?;
-            draft.push(Step::RestoreConstraints(Box::new(table.live_target_definition().into_owned())))?;
+            draft.push(Step::RestoreConstraints(Box::new(
+                table.live_target_definition().into_owned(),
+            )))?;
         }
         Ok(())
     }

@@ -62,13 +62,7 @@ pub(super) fn require_no_outside_rows(draft: &Draft<'_>, table: &TableSchema) ->
         return Ok(());
     }
     let expected = "only the job's rows, because a new copy is about to replace the table";
-    Err(unsuitable(
-        name,
-        "rows outside the job's `where`",
-        expected,
-        move_to_backup(draft, name)?,
-    )
-    .into())
+    Err(unsuitable(name, "rows outside the job's `where`", expected, move_to_backup(draft, name)?).into())
 }
 
 /// Describes what a gap in the changes of `name` could destroy (docs/algorithms/contracts.md#gaps); `None` if a resynchronization is
@@ -133,6 +127,10 @@ pub(super) fn move_to_backup(draft: &Draft<'_>, table: &TableName) -> Planned<Ac
 
 /// Returns the fix for a change that the table's other rows cannot follow.
 pub(super) fn set_aside(draft: &Draft<'_>, table: &TableSchema, others: &[Writer]) -> Planned<Action> {
+    // The operator may have set it aside for another job.
+    if !draft.exists(table.target_name())? {
+        return Ok(Remedy::Resync.into());
+    }
     let mut fix = move_to_backup(draft, table.target_name())?;
     if table.contract().target() == TargetRole::Active {
         fix = Action::sql("SET sql_log_bin = 0").then(fix);
@@ -150,16 +148,22 @@ pub(super) fn set_aside(draft: &Draft<'_>, table: &TableSchema, others: &[Writer
 }
 
 /// `current` is the real definition of the target table.
-pub(super) fn column_conflict(draft: &Draft<'_>, table: &TableSchema, others: &[Writer], current: &TableDefinition, conflict: &ColumnConflict) -> Halt {
+pub(super) fn column_conflict(
+    draft: &Draft<'_>,
+    table: &TableSchema,
+    others: &[Writer],
+    current: &TableDefinition,
+    conflict: &ColumnConflict,
+) -> Halt {
     let name = table.target_name();
     let [found, wanted] =
         [&conflict.current, &conflict.wanted].map(|column| column.sql(&current.collation, current.server.family));
     let fix = if conflict.shard.is_some() {
         // A conversion in place would change the values of shards that still have the old type, or that never get the new one.
         match set_aside(draft, table, others) {
- Ok(fix) => fix,
- Err(question) => return question,
- }
+            Ok(fix) => fix,
+            Err(question) => return question,
+        }
     } else if table.contract().history().retired_columns.contains(&conflict.current.name) {
         let mut kept = conflict.current.clone();
         while current.column(&kept.name).is_some() {
@@ -172,7 +176,8 @@ pub(super) fn column_conflict(draft: &Draft<'_>, table: &TableSchema, others: &[
             kept.sql(&current.collation, current.server.family)
         ))
     } else {
-        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name))).note("This converts the values of all rows.")
+        Action::sql(format!("ALTER TABLE {} MODIFY {wanted}", quote::table(name)))
+            .note("This converts the values of all rows. First correct those that do not fit.")
     };
     let holder = conflict.shard.as_deref().unwrap_or("rows that the source cannot restore");
     let found = format!(
@@ -182,7 +187,10 @@ pub(super) fn column_conflict(draft: &Draft<'_>, table: &TableSchema, others: &[
     unsuitable(
         name,
         Redactable::sensitive(found),
-        "a column that can store the values of all writers", fix).into()
+        "a column that can store the values of all writers",
+        fix,
+    )
+    .into()
 }
 
 /// Stops if `change` would damage a unique key that only the target has. `current` is the real definition.

@@ -287,6 +287,13 @@ impl TableSetChange {
         if is_requested {
             table.amend_contract(|history| history.confirm(draft.settings.existing_rows.may_have_missed_truncate));
         }
+        // The skipped part of the log may have a `DROP` whose rows `on_ddl` keeps, and a new table with the same name.
+        let keeps_dropped_tables = [DdlKind::DropTable, DdlKind::DropDatabase]
+            .map(|kind| draft.settings.on_ddl.action(kind))
+            .contains(&DdlAction::Skip);
+        if keeps_dropped_tables && self.update.as_ref().is_some_and(|change| change.restart.is_some()) {
+            table.amend_contract(|history| history.provenance = history.provenance.max(RowProvenance::Unconfirmed));
+        }
         let start = resync::prepare(draft, Some(known), table, others)?;
         table.state.resync_command = Some(if is_requested {
             ResyncCommand::Explicit

@@ -1,7 +1,7 @@
 //! The paths at which the documents of a column have scalars whose type their text does not show.
 //!
 //! Asking a server for the types of all scalars costs several times as much as reading the document. The documents of one column usually
-//! have the same shape, so `peer_mysql::canonical` asks only about the paths that earlier documents have had. A document with an
+//! have the same shape, so `peer_mysql::schema::canonical` asks only about the paths that earlier documents have had. A document with an
 //! ambiguous scalar elsewhere is reported, and must be read again.
 
 use std::fmt::Write as _;

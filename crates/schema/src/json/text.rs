@@ -1,7 +1,7 @@
 //! Reconstructs a document from the JSON text of a SELECT and the type of each scalar.
 //!
 //! Text alone does not distinguish DECIMAL from DOUBLE, DATE from STRING, or 5 from UNSIGNED 5, so
-//! `peer_mysql::canonical` also selects one type letter per scalar, in text order. A mismatch between the text and
+//! `peer_mysql::schema::canonical` also selects one type letter per scalar, in text order. A mismatch between the text and
 //! the letters is an error, because it means that the server did not return the types in the expected order.
 
 use crate::json::scalar_order::{PARTS_MARK, in_text_order};

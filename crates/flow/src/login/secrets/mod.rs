@@ -2,7 +2,7 @@
 //!
 //! A job contains only `password = { secret = "orders-src" }`. The secret itself is on the machine that runs the task. It is
 //! stored either in a small file or in two environment variables. In cluster.toml, `secrets.folder` sets the file's folder, and
-//! `secrets.variables` sets the variables' prefix. `peer_mysql::credentials` reads the secret at each login, so a password change
+//! `secrets.variables` sets the variables' prefix. `peer_mysql::connector::credentials` reads the secret at each login, so a password change
 //! needs no restart. `peer secret` writes and lists the files. No message from this module contains a password.
 
 mod environment;

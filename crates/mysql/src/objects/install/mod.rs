@@ -12,9 +12,9 @@ use peer_replication::objects::{AccountName, DefinerLimit, InstallReport, Instal
 use peer_schema::definition::ServerVersion;
 
 use crate::error::Error;
-use crate::grants::Grants;
-use crate::object_store::{ObjectRecord, ObjectRecords};
+use crate::meta::object_store::{ObjectRecord, ObjectRecords};
 use crate::objects::programs::Lookup;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::ownership::Meta;
 use crate::sink::ownership::upgrade;

@@ -11,7 +11,7 @@ use crate::schema::inspect::TABLES_PER_BATCH;
 use crate::sink::applier::comparer::Comparer;
 use crate::sink::applier::pipeline::ApplyPipeline;
 use crate::sink::rows::chunk_rows;
-use crate::sink::writer::commit_queue::Work;
+use crate::sink::writer::Work;
 
 /// For a chunk up to this size, a commit of its own would cost more than its rows (an estimate).
 const SMALL_CHUNK_BYTES: u64 = 32 << 10;

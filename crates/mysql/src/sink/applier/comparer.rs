@@ -28,7 +28,7 @@ use crate::sink::target::Target;
 use crate::source::chunks::chunk_reader::{ChunkReader, force_index};
 use crate::source::chunks::key_range;
 use crate::source::session::check_server;
-use crate::{canonical, unix_us};
+use crate::{schema::canonical, unix_us};
 
 /// Rows per query when a range is read. It exceeds the rows of a chunk, so that one query normally suffices.
 const PAGE_ROWS: usize = 60_000;
@@ -118,7 +118,7 @@ impl Comparer {
                 if *is_last && !is_exhaustive {
                     self.finish_unread_rows(step, &stale, target).await?;
                 }
-                if *is_last {
+                if *is_last && !target.committer().committed().get().copy.iter().any(CopyRow::is_resyncing) {
                     self.reader = None;
                 }
                 return Ok(None);

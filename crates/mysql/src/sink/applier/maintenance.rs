@@ -61,7 +61,7 @@ impl Maintenance {
     ) -> Result<(), Error> {
         let now = Instant::now();
         self.due_at = next_aligned(POLL_INTERVAL);
-        meter.set_writer_limit(target.queue().writer_limit());
+        meter.set_writer_limit(target.queue().pool().writer_limit());
         meter.set_waits_for_disk(target.queue().waits_for_disk());
         target.maintain(is_between).await?;
         if is_between && now - self.checked_at >= CHECK_INTERVAL {

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::sink::applier::maintenance::Maintenance;
 use crate::sink::target::{Target, TargetEvent};
-use crate::sink::writer::commit_queue::{CommitQueue, Work};
 use crate::sink::writer::empty_transactions::EmptyTransactions;
+use crate::sink::writer::{CommitQueue, Work};
 
 #[derive(Debug)]
 pub(super) struct ApplyPipeline<'a> {

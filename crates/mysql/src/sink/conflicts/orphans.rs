@@ -13,8 +13,8 @@ use peer_schema::row::Change;
 use peer_schema::sql::name::{TableName, has_name};
 use peer_schema::table::SchemaId;
 
-use crate::canonical::{self, RowEncoder};
 use crate::error::Error;
+use crate::schema::canonical::{self, RowEncoder};
 use crate::session::Session;
 use crate::sink::committed_progress::CommittedProgress;
 use crate::sink::conflicts::local_writes::{ChangeKind, LocalWrites};

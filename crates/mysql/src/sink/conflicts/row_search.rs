@@ -8,8 +8,8 @@ use peer_replication::apply::RowDisplay;
 use peer_schema::quote;
 use peer_schema::row::{Change, Row};
 
-use crate::canonical::{self, RowEncoder};
 use crate::error::Error;
+use crate::schema::canonical::{self, RowEncoder};
 use crate::session::Session;
 use crate::sink::conflicts::row_display::{display, unreadable};
 use crate::sink::owner::Owner;

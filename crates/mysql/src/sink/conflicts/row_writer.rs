@@ -6,8 +6,8 @@ use peer_schema::row::{Change, Row};
 use peer_schema::table::{Column, SchemaId};
 use tracing::warn;
 
-use crate::base_table::write_lock;
 use crate::error::Error;
+use crate::schema::base_table::write_lock;
 use crate::schema::inspect;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure, SAVEPOINT};
 use crate::sink::rows::generated_check::{COMPARISON, SIZE_CHECK};

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::meta_schema::MARK;
+use crate::meta::meta_schema::MARK;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;

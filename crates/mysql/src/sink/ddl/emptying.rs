@@ -7,8 +7,8 @@ use peer_schema::sql::name::TableName;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::base_table::write_lock;
 use crate::error::Error;
+use crate::schema::base_table::write_lock;
 use crate::sink::committer::Committer;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the

@@ -14,10 +14,10 @@ use peer_schema::table::TableSchema;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::base_table::write_lock;
 use crate::error::Error;
-use crate::object_lock::ObjectLock;
-use crate::object_store;
+use crate::meta::object_lock::ObjectLock;
+use crate::meta::object_store;
+use crate::schema::base_table::write_lock;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;

@@ -32,7 +32,7 @@ use crate::sink::ddl::runner::PlanRunner;
 use crate::sink::rows::apply_session::ApplySession;
 use crate::sink::tables::ddl_session::STATEMENT_TIMEOUT;
 use crate::sink::target_tables::TargetTables;
-use crate::sink::writer::commit_queue::CommitQueue;
+use crate::sink::writer::writer_pool::WriterPool;
 use crate::source::chunks::chunk_reader::{ChunkReader, KeyRange};
 
 /// The ranges that are copied at once. The tools copy one at a time, so a target that is as fast as its source finishes first.
@@ -91,7 +91,7 @@ pub(crate) struct OnlineChanges<'a> {
     state: &'a mut OnlineChangeState,
     committer: &'a mut Committer,
     tables: &'a mut TargetTables,
-    queue: &'a mut CommitQueue,
+    pool: &'a mut WriterPool,
 }
 
 impl<'a> OnlineChanges<'a> {
@@ -99,13 +99,13 @@ impl<'a> OnlineChanges<'a> {
         state: &'a mut OnlineChangeState,
         committer: &'a mut Committer,
         tables: &'a mut TargetTables,
-        queue: &'a mut CommitQueue,
+        pool: &'a mut WriterPool,
     ) -> Self {
         Self {
             state,
             committer,
             tables,
-            queue,
+            pool,
         }
     }
 
@@ -252,13 +252,13 @@ impl<'a> OnlineChanges<'a> {
         let ranges_max = if self.state.is_serial { 1 } else { CONCURRENT_RANGES };
         let began = Instant::now();
         let mut copies = Vec::new();
-        for _ in 0..ranges_max.min(self.queue.connection_limit()) {
+        for _ in 0..ranges_max.min(self.pool.connection_limit()) {
             let low = cursor;
             cursor = reader.bound(&table.sql.table().schema, low.as_ref(), rows).await?;
             let high = cursor.clone();
             copies.push((
                 sql.range(&KeyRange { low, high })?,
-                self.queue.connection(self.committer.owner()).await?,
+                self.pool.connection(self.committer.owner()).await?,
             ));
             if cursor.is_none() {
                 break;
@@ -269,7 +269,7 @@ impl<'a> OnlineChanges<'a> {
         let outcomes = self.committer.with_heartbeats(join_all(copying)).await?;
         for ((_, session), outcome) in copies.into_iter().zip(&outcomes) {
             if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
-                self.queue.release(session);
+                self.pool.release(session);
             }
         }
         outcomes.into_iter().collect::<Result<(), Error>>()?;
@@ -449,12 +449,12 @@ impl<'a> OnlineChanges<'a> {
     }
 
     async fn connect(&mut self) -> Result<Session, Error> {
-        self.queue.close_spare(self.committer.owner()).await?;
+        self.pool.close_spare(self.committer.owner()).await?;
         self.committer.owner().connect_for_schema_change().await
     }
 
     async fn open_runner(&mut self) -> Result<PlanRunner, Error> {
-        self.queue.close_spare(self.committer.owner()).await?;
+        self.pool.close_spare(self.committer.owner()).await?;
         let settings = self.tables.settings(self.committer.owner());
         PlanRunner::open(self.committer, settings).await
     }

@@ -10,7 +10,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
-use crate::error_fix::schema_change_fix;
+use crate::error::error_fix::schema_change_fix;
 use crate::schema::inspect;
 use crate::session::Session;
 use crate::sink::committer::Committer;

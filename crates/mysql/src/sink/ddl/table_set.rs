@@ -55,6 +55,13 @@ pub(crate) async fn start(
 pub(crate) async fn update(scope: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
     let settings = registry.settings(committer.owner());
     let mut change = TableSetChange::update(&settings, committer.committed().get().clone(), scope).map_err(Error::stopped)?;
+    let names: Vec<TableName> = committer
+        .committed()
+        .get()
+        .tables
+        .iter()
+        .map(|table| table.name.clone())
+        .collect();
     let mut inside = Vec::new();
     if let Some(restart) = &scope.restart {
         set_source(&restart.source_uuid, committer).await?;
@@ -71,10 +78,14 @@ pub(crate) async fn update(scope: &ScopeChange, committer: &mut Committer, regis
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     progress.seq = progress.seq.next();
     let seq = committer.commit(&inside, NextProgress::replace(progress), 0).await?;
-    runner.run(committer, |settings, _, facts| plan(settings, &abandoned, facts)).await?;
+    runner
+        .run(committer, |settings, _, facts| plan(settings, &abandoned, facts))
+        .await?;
     runner.close(committer).await?;
-    let (owner, progress) = committer.owner_and_progress();
-    registry.register_all(owner, &progress.get().tables).await?;
+    let (owner, session, progress) = committer.split().await?;
+    registry
+        .follow_scope(owner, session, (&names, &progress.get().tables), scope)
+        .await?;
     registry.follow_progress(progress.get());
     drop_plain_indexes(&made, committer).await?;
     info!(

@@ -10,7 +10,7 @@ use peer_schema::quote;
 
 use crate::error::Error;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::sink::ownership::fence_row::read;
 use crate::sink::ownership::meta::{Meta, job_condition, job_values};
 use crate::sink::ownership::registered_session::{KillWait, explain_blocked_commit, kill_older};

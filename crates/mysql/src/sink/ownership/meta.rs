@@ -12,7 +12,7 @@ use peer_upgrade::Unreadable;
 use peer_upgrade::meta_schema::{FENCE_COMMENT, format_statement};
 
 use crate::error::Error;
-use crate::meta_schema;
+use crate::meta::meta_schema;
 use crate::session::Session;
 
 /// The first columns of every table. `config` accepts only ASCII job names.

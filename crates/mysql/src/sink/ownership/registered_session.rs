@@ -13,8 +13,8 @@ use peer_schema::quote;
 use peer_schema::stable_hash::hex256;
 use tokio::time::{Instant, sleep};
 
-use crate::activity::{self, Process};
 use crate::error::Error;
+use crate::server::activity::{self, Process};
 use crate::session::Session;
 use crate::sink::ownership::fence_row::{IS_FENCED, rejection_cause};
 use crate::sink::ownership::meta::{Meta, job_condition, job_values};

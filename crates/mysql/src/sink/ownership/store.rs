@@ -23,7 +23,7 @@ use tracing::warn;
 
 use crate::connector::{Connector, Database};
 use crate::error::Error;
-use crate::object_store;
+use crate::meta::object_store;
 use crate::session::Session;
 use crate::sink::ownership::fence::{self, refuse_foreign, replace_owner};
 use crate::sink::ownership::meta::{Meta, job_condition};

@@ -10,20 +10,20 @@ use peer_flow::crash_point;
 use peer_replication::ddl::takeover::definition_hash;
 use peer_replication::ids::{Epoch, Incarnation, JobId, JobName};
 use peer_replication::job::MysqlSink;
-use peer_schema::quote;
+use peer_schema::quote::{self, NOT_A_VIEW};
 use peer_schema::stable_hash::{hash64, hex256};
 use peer_schema::table::TableSchema;
 use peer_upgrade::journal::former_hash;
 use peer_upgrade::meta_schema::MetaStep;
 use peer_upgrade::table::{self, PROVISIONAL_FIELD};
 use serde_json::{Value, json};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use crate::error::Error;
-use crate::meta_schema::read_facts;
+use crate::meta::meta_schema::{NO_SUCH_COLUMN, TARGET_KEY, TARGET_NAME, read_facts};
 use crate::schema::inspect;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::sink::ownership::meta::{Meta, job_condition};
 use crate::sink::ownership::progress_store::{self, DEFINITIONS_BYTES_MAX};
 use crate::sink::ownership::registered_session;
@@ -35,9 +35,32 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// peers of format 5 or later have created.
 pub(crate) async fn ensure(session: &mut Session, meta: &Meta) -> Result<(), Error> {
     match read_facts(session, meta.schema()).await? {
-        None => meta.create(session).await,
-        Some(facts) if facts.is_current() => Ok(()),
-        Some(_) => run(session, meta).await,
+        None => meta.create(session).await?,
+        Some(facts) if facts.is_current() => {}
+        Some(_) => run(session, meta).await?,
+    }
+    add_target_key(session, meta).await
+}
+
+/// Adds `TARGET_KEY` unless it exists. If the server refuses, for example because another peer has just added it, the job continues.
+async fn add_target_key(session: &mut Session, meta: &Meta) -> Result<(), Error> {
+    let table = meta.table("table_definition");
+    let probe = session
+        .execute(format!("DO (SELECT {TARGET_KEY} FROM {table} {NOT_A_VIEW} LIMIT 0)"))
+        .await;
+    if !probe.as_ref().is_err_and(|error| error.server_code() == Some(NO_SUCH_COLUMN)) {
+        return probe.map(drop);
+    }
+    let sql = format!(
+        "ALTER TABLE {table} ADD {TARGET_KEY} VARCHAR(129) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin \
+         AS (LEFT(LOWER({TARGET_NAME}), 129)) STORED, ADD KEY ({TARGET_KEY})"
+    );
+    match session.execute(sql).await {
+        Err(error) if !error.is_connection_gone() => {
+            debug!(schema = meta.schema(), %error, "the definitions have no index by target table");
+            Ok(())
+        }
+        outcome => outcome.map(drop),
     }
 }
 

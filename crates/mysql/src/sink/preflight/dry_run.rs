@@ -22,10 +22,10 @@ use peer_schema::sql::name::{TableName, is_same_name};
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
-use crate::error_fix::suggested_fix;
-use crate::grants::Grants;
+use crate::error::error_fix::suggested_fix;
 use crate::preflight::access::grant;
 use crate::preflight::source_tables::list;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::ddl::dry_run::{DryRunResult, RejectedTable, dry_run};
 use crate::sink::ownership::meta::Meta;

@@ -24,11 +24,11 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
 use crate::connector::Connector;
-use crate::credentials;
+use crate::connector::credentials;
 use crate::error::Error;
-use crate::grants::Grants;
-use crate::meta_schema::TARGET_NAME;
+use crate::meta::meta_schema::TARGET_NAME;
 use crate::preflight::{WallClock, access, connections, pair, read_clock, role, settings, standbys};
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::tables::events;
 use crate::source::binlog::positions;

@@ -5,9 +5,9 @@ use peer_replication::diagnostic::{Action, Diagnostic, ErrorCode, Severity, Side
 use peer_replication::topology::{ServerProbe, WriteMode};
 
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::access::{grant, inconclusive};
 use crate::preflight::settings::{self, global, global_number};
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 /// The server must have been chosen as the target, because the fix unlocks it.

@@ -6,11 +6,11 @@ use peer_replication::diagnostic::{Diagnostic, ErrorCode};
 use peer_replication::job::JobSpec;
 use peer_schema::quote;
 
-use crate::activity;
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::access::grant;
 use crate::preflight::source_tables::list;
+use crate::server::activity;
+use crate::server::grants::Grants;
 use crate::session::Session;
 
 /// Privileges that allow killing the sessions of other accounts.

@@ -15,17 +15,17 @@ use peer_schema::table::{Column, TableSchema, compatibility};
 
 use crate::error::Error;
 use crate::flavor::Flavor;
-use crate::grants::Grants;
 use crate::preflight::access::{inconclusive, refused};
 use crate::preflight::other_jobs;
 use crate::preflight::settings::global;
 use crate::preflight::source_tables::list;
 use crate::preflight::source_values::check_generated_values;
 use crate::schema::inspect::{self, TABLES_PER_BATCH};
+use crate::schema::storage_engine::non_innodb_engine;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::tables::facts::has_rows_where;
 use crate::sink::tables::triggers::triggers;
-use crate::storage_engine::non_innodb_engine;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.
 const COUNTED_ROWS_MAX: u64 = 1_000_000;

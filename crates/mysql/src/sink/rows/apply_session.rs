@@ -14,12 +14,12 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 
-use crate::base_table::write_lock;
 use crate::connector::Database;
 use crate::error::Error;
 use crate::flavor::{FAILING_EXPRESSION, Flavor};
+use crate::schema::base_table::write_lock;
+use crate::session::session_settings::SessionPurpose;
 use crate::session::{CALL_TIMEOUT, Session};
-use crate::session_settings::SessionPurpose;
 use crate::sink::ownership::progress_commit::COMMIT_TIMEOUT;
 use crate::sink::rows::cascade::{PreparedCascade, direct_statements};
 use crate::sink::rows::load_data;

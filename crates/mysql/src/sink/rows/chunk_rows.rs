@@ -1,7 +1,7 @@
 //! Writes the rows of a chunk in an open transaction. Row events are preferred (`row_events`). The second choice is LOAD DATA,
 //! provided that it stores exactly the same values, and the fallback is INSERT.
 //!
-//! Used by `commit_queue`. This module is stateless and never commits.
+//! Used by `queued_transaction`. This module is stateless and never commits.
 
 use std::collections::HashMap;
 
@@ -9,8 +9,8 @@ use peer_replication::stream::Chunk;
 use peer_schema::row::Row;
 use peer_schema::table::SchemaId;
 
-use crate::base_table::write_lock;
 use crate::error::Error;
+use crate::schema::base_table::write_lock;
 use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::sink::rows::load_data::{self, LOAD_BYTES, LoadResult};
 use crate::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};

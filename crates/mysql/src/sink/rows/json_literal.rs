@@ -10,8 +10,8 @@ use peer_schema::json::tree::JsonTree;
 use peer_schema::quote::push_hex;
 use peer_schema::row::ValueError;
 
-use crate::canonical::json_types;
 use crate::flavor::Flavor;
+use crate::schema::canonical::json_types;
 use crate::sink::rows::text_literal::push_text;
 
 /// Maximum number of digits that every server parses exactly from JSON text. An integer with this many digits fits in a double

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
 use crate::session::Session;
-use crate::session_settings::{ACCEPT_ANY_DEFINITION, SessionPurpose};
+use crate::session::session_settings::{ACCEPT_ANY_DEFINITION, SessionPurpose};
 use crate::sink::ownership::meta::Meta;
 use crate::sink::ownership::registered_session;
 

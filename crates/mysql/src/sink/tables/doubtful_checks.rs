@@ -10,7 +10,7 @@ use peer_schema::table::TableSchema;
 use tracing::warn;
 
 use crate::error::Error;
-use crate::server_message;
+use crate::error::server_message;
 use crate::sink::owner::Owner;
 use crate::sink::tables::ddl_session;
 

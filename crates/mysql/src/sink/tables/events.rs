@@ -15,8 +15,8 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableSchema, TargetRole};
 
 use crate::error::Error;
-use crate::grants::Grants;
 use crate::preflight::source_tables::list;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::owner::Owner;
 

@@ -13,7 +13,7 @@ use peer_schema::stable_hash::hex256;
 use peer_schema::table::TableSchema;
 
 use crate::error::Error;
-use crate::meta_schema::TARGET_NAME;
+use crate::meta::meta_schema::{NO_SUCH_COLUMN, TARGET_KEY, TARGET_NAME};
 use crate::session::Session;
 use crate::sink::ownership::meta::Meta;
 
@@ -31,13 +31,21 @@ pub(crate) async fn writers_of(
     let mut writers: HashMap<TableName, Vec<_>> = HashMap::new();
     let names: Vec<String> = targets.iter().map(|target| target.folded().to_string()).unique().collect();
     for names in names.chunks(TABLES_PER_QUERY) {
-        let sql = format!(
-            "SELECT job, incarnation, definition FROM {} WHERE job <> {} AND LOWER({TARGET_NAME}) IN ({}) ORDER BY job, ordinal",
-            meta.table("table_definition"),
-            quote::text(&job.name.0),
-            quote::text_list(names)
-        );
-        for (job, incarnation, text) in session.rows::<(String, u64, String)>(sql).await? {
+        let query = |target: &str| {
+            format!(
+                "SELECT job, incarnation, definition FROM {} WHERE job <> {} AND {target} IN ({}) ORDER BY job, ordinal",
+                meta.table("table_definition"),
+                quote::text(&job.name.0),
+                quote::text_list(names)
+            )
+        };
+        let rows: Vec<(String, u64, String)> = match session.rows(query(TARGET_KEY)).await {
+            Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => {
+                session.rows(query(&format!("LOWER({TARGET_NAME})"))).await?
+            }
+            rows => rows?,
+        };
+        for (job, incarnation, text) in rows {
             // Ignore a definition that was written by another version of `peer` and cannot be parsed.
             if let Ok(table) = serde_json::from_str::<TableSchema>(&text) {
                 let job = JobId::new(JobName(job), Incarnation(incarnation));

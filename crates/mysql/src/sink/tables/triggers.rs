@@ -14,7 +14,7 @@ use peer_schema::sql::name::TableName;
 use tracing::warn;
 
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::sink::owner::Owner;
 

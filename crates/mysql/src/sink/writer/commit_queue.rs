@@ -11,62 +11,35 @@
 //! When a transaction fails, all later ones are rolled back and `writer` applies them again one by one, because the failure may
 //! be due to the parallel execution alone.
 
-use std::collections::{HashMap, VecDeque};
-use std::time::Duration;
+use std::collections::VecDeque;
 
 use peer_flow::join::unwrap_join;
 use peer_replication::apply::dependencies::{self, Schedule, WriteSet};
 use peer_replication::apply::read_ahead::{DiskWatch, SLICE_ROWS};
-use peer_replication::apply::{Completion, Concurrency, ConnectionRefusals, Group, RowCheck, TableEffect, WriterLimit};
+use peer_replication::apply::{Completion, Group};
 use peer_replication::ids::Seq;
-use peer_replication::job::{ApplySpec, ThreadLimit};
+use peer_replication::job::ApplySpec;
 use peer_replication::stream::{Chunk, CopyRow};
-use peer_schema::table::SchemaId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, debug, info};
 
 use crate::error::Error;
-use crate::server_load::ServerLoad;
 use crate::sink::committed_progress::{CommittedProgress, NextProgress, copied};
-use crate::sink::committer::{CommitFrame, Committer};
 use crate::sink::owner::Owner;
-use crate::sink::rows::apply_session::{ApplySession, GroupFailure};
-use crate::sink::rows::chunk_rows::{self, LoadOutcome};
-use crate::sink::rows::statement::CheckedStatement;
-use crate::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables, group_statements};
+use crate::sink::rows::chunk_rows::LoadOutcome;
 use crate::sink::writer::TransactionWriter;
-use crate::sink::writer::read_ahead::{self, PageReaders, ReadAhead};
+use crate::sink::writer::queued_transaction::{FinishedTask, QueuedTransaction, TransactionOutcome, Work, tables_of};
+use crate::sink::writer::read_ahead::{self, ReadAhead};
+use crate::sink::writer::writer_pool::WriterPool;
 
-/// Time between two samples of the target's load.
-const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive failures after which groups are applied serially for a while (docs/algorithms/fenced-commit.md).
 const GROUP_FAILURES_MAX: u32 = 2;
 /// Number of groups that are applied serially after `GROUP_FAILURES_MAX` consecutive failures.
 const SERIAL_GROUPS: u32 = 1_000;
 /// The number of chunks that are applied serially after a chunk was rejected (guess).
 const SERIAL_CHUNKS: u32 = 50;
-/// Idle time after which a connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(5);
-
-#[derive(Debug)]
-pub enum Work {
-    /// Whole transactions of the source.
-    Group(Group),
-    /// One chunk of the copy or several small ones of different tables, and the empty transactions that preceded them.
-    Chunks(Vec<Chunk>, Option<Group>),
-}
-
-impl Work {
-    /// Returns the approximate bytes of memory that the work holds.
-    fn weight(&self) -> u64 {
-        match self {
-            Self::Group(group) => group.weight(),
-            Self::Chunks(chunks, _) => chunks.iter().map(chunk_rows::weight).sum(),
-        }
-    }
-}
 
 #[derive(Debug)]
 pub struct CompletedWork {
@@ -92,23 +65,6 @@ struct InFlight {
     ticket: Ticket,
 }
 
-/// A transaction whose task has ended, with its connection.
-#[derive(Debug)]
-struct FinishedTask {
-    session: ApplySession,
-    work: Work,
-    outcome: TransactionOutcome,
-}
-
-#[derive(Debug)]
-enum TransactionOutcome {
-    /// The transaction was committed. Includes the duration of the COMMIT.
-    Committed(LoadOutcome, Duration),
-    /// This transaction or an earlier one failed.
-    RolledBack,
-    Lost(Error),
-}
-
 /// Tracks the period after a failure during which transactions of one kind are applied one by one. In parallel, the next
 /// transaction would often fail for the same reason, and every failed transaction has to be executed twice.
 #[derive(Debug, Default)]
@@ -128,57 +84,54 @@ impl SerialFallback {
     }
 }
 
-/// A pool of connections and the transactions in flight on them, oldest first.
+/// The transactions in flight, oldest first.
 #[derive(Debug)]
 pub struct CommitQueue {
-    idle: Vec<ApplySession>,
+    pool: WriterPool,
     in_flight: VecDeque<InFlight>,
     /// The oldest transaction, if its task has ended and its result has not been processed.
     ended: Option<(Ticket, FinishedTask)>,
     groups: SerialFallback,
     chunks: SerialFallback,
-    concurrency: Concurrency,
-    refusals: ConnectionRefusals,
     disk: DiskWatch,
-    readers: PageReaders,
     /// No more work is taken while this many bytes are in flight.
     weight_max: u64,
-    max_threads_running: ThreadLimit,
     began: Instant,
-    load_sampled_at: Instant,
 }
 
 impl Default for CommitQueue {
     fn default() -> Self {
         Self {
-            idle: Vec::new(),
+            pool: WriterPool::default(),
             in_flight: VecDeque::new(),
             ended: None,
             groups: SerialFallback::default(),
             chunks: SerialFallback::default(),
-            concurrency: Concurrency::default(),
-            refusals: ConnectionRefusals::default(),
             disk: DiskWatch::default(),
-            readers: PageReaders::default(),
             weight_max: u64::MAX,
-            max_threads_running: ThreadLimit::default(),
             began: Instant::now(),
-            load_sampled_at: Instant::now(),
         }
     }
 }
 
 impl CommitQueue {
     pub fn set_limits(&mut self, apply: &ApplySpec, weight_max: u64) {
-        let connections = usize::try_from(apply.connections.0).unwrap_or(usize::MAX);
-        let granted = self.writer_limit().map_or(usize::MAX, |limit| limit.connections);
-        self.concurrency.set_max(connections.min(granted));
-        (self.weight_max, self.max_threads_running) = (weight_max, apply.max_threads_running);
+        self.pool.set_limits(apply);
+        self.weight_max = weight_max;
     }
 
-    /// Returns the limit that applies because the target has recently refused a connection.
-    pub(crate) fn writer_limit(&self) -> Option<WriterLimit> {
-        self.refusals.limit(self.began.elapsed())
+    pub(crate) fn pool(&self) -> &WriterPool {
+        &self.pool
+    }
+
+    pub(crate) fn pool_mut(&mut self) -> &mut WriterPool {
+        &mut self.pool
+    }
+
+    /// See `WriterPool::reserve`.
+    pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
+        let in_flight = self.in_flight.len().max(usize::from(self.ended.is_some()));
+        self.pool.reserve(owner, in_flight).await
     }
 
     /// Returns the maximum memory size of one group, chosen so that the groups on all connections together stay within the memory
@@ -187,7 +140,7 @@ impl CommitQueue {
         if self.reads_ahead() {
             return self.weight_max;
         }
-        self.weight_max / (self.concurrency.limit() as u64 + 1).max(4)
+        self.weight_max / (self.pool.connection_limit() as u64 + 1).max(4)
     }
 
     /// Whether groups are in flight on a target that waits for its disk.
@@ -201,12 +154,7 @@ impl CommitQueue {
     }
 
     fn reads_ahead(&self) -> bool {
-        self.disk.waits_for_disk() && self.concurrency.spare() > 0
-    }
-
-    /// Returns the number of connections that the job may use at present.
-    pub(crate) fn connection_limit(&self) -> usize {
-        self.concurrency.limit()
+        self.disk.waits_for_disk() && self.pool.reader_limit() > 0
     }
 
     pub fn is_empty(&self) -> bool {
@@ -232,7 +180,7 @@ impl CommitQueue {
         if self.reads_ahead() && !self.has_chunks() {
             return self.in_flight.is_empty();
         }
-        self.in_flight.len() < self.concurrency.limit() && self.weight() < self.weight_max
+        self.in_flight.len() < self.pool.connection_limit() && self.weight() < self.weight_max
     }
 
     pub(crate) fn groups_are_serial(&self) -> bool {
@@ -253,8 +201,9 @@ impl CommitQueue {
 
     /// Starts executing a transaction, which commits after all that were submitted before it.
     pub(crate) async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
-        self.sample_load(writer.committer.owner()).await?;
-        let session = self.connection(writer.committer.owner()).await?;
+        let in_use = self.in_flight.iter().map(|in_flight| 1 + in_flight.ticket.readers).sum();
+        self.pool.sample_load(writer.committer.owner(), in_use).await?;
+        let session = self.pool.connection(writer.committer.owner()).await?;
         let mut next = match self.newest() {
             Some(newest) => newest.next.following(),
             None => writer.committer.committed().next(),
@@ -267,7 +216,7 @@ impl CommitQueue {
             Work::Group(group) => {
                 self.probe_disk(group, writer).await?;
                 if self.reads_ahead() && ReadAhead::can_slice(&group.tables) {
-                    readers = self.concurrency.spare().saturating_sub(self.in_flight.len());
+                    readers = self.pool.reader_limit().saturating_sub(self.in_flight.len());
                 }
                 next.add(group);
                 commit_us = group.commit_us;
@@ -285,12 +234,7 @@ impl CommitQueue {
                 }
             }
         }
-        // Writers and readers share the job's limit.
-        if readers > 0 {
-            close_all(std::mem::take(&mut self.idle), writer.committer.owner()).await?;
-        } else {
-            self.readers.close_idle(Duration::ZERO).await;
-        }
+        let page_readers = self.pool.make_room(readers > 0, writer.committer.owner()).await?;
         let (committed, is_committed) = watch::channel(false);
         let transaction = QueuedTransaction {
             tables: tables_of(&work, writer.tables)?,
@@ -301,7 +245,7 @@ impl CommitQueue {
             committed,
             read_ahead: (readers > 0).then(|| {
                 let database = writer.committer.owner().database().clone();
-                ReadAhead::new(self.readers.clone(), database, readers)
+                ReadAhead::new(page_readers, database, readers)
             }),
         };
         let weight = work.weight();
@@ -339,63 +283,6 @@ impl CommitQueue {
         Ok(())
     }
 
-    /// Reduces concurrency while the target is busy with other clients or is running out of connections.
-    async fn sample_load(&mut self, owner: &mut Owner) -> Result<(), Error> {
-        if self.load_sampled_at.elapsed() < LOAD_INTERVAL {
-            return Ok(());
-        }
-        self.load_sampled_at = Instant::now();
-        let load = ServerLoad::read(&mut *owner.control().await?).await?;
-        let own: usize = self.in_flight.iter().map(|in_flight| 1 + in_flight.ticket.readers).sum();
-        let others = load.threads_running.saturating_sub(own as u64);
-        let is_busy = self.max_threads_running.is_exceeded_by(others) || load.is_short_of_connections;
-        if is_busy && self.concurrency.limit() > 1 {
-            info!(job = %owner.job().name, ?load, "the target is busy, so the job uses fewer connections");
-        }
-        self.concurrency.set_busy(is_busy);
-        Ok(())
-    }
-
-    /// Ensures that a connection is available for `submit`. Returns false if the server refuses a new connection, in which case a
-    /// transaction in flight must finish first. After a refusal, the queue uses fewer connections for a while.
-    pub(crate) async fn reserve_connection(&mut self, owner: &mut Owner) -> Result<bool, Error> {
-        match self.connection(owner).await {
-            Ok(session) => self.release(session),
-            Err(error) if !self.is_empty() && error.is_connection_limit() => {
-                let connections = self.record_refusal(self.in_flight.len());
-                info!(job = %owner.job().name, connections, %error, "the target limits the job's connections");
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(true)
-    }
-
-    /// Lowers the limit because the server has refused a connection while `in_use` others were open. Returns the new limit.
-    fn record_refusal(&mut self, in_use: usize) -> usize {
-        let connections = self.refusals.record(self.began.elapsed(), in_use);
-        self.concurrency.set_max(connections);
-        self.concurrency.reduce_to(connections);
-        connections
-    }
-
-    /// While the target refuses new connections, gives an idle one to a committer that would have to open its own.
-    pub(crate) fn lend_if_limited(&mut self, committer: &mut Committer) {
-        if self.writer_limit().is_some()
-            && !committer.has_session()
-            && let Some(session) = self.idle.pop()
-        {
-            committer.restore_session(session);
-        }
-    }
-
-    /// Closes idle connections before other work needs new ones.
-    pub(crate) async fn close_spare(&mut self, owner: &mut Owner) -> Result<(), Error> {
-        self.readers.close_idle(Duration::ZERO).await;
-        let kept = self.idle.len().min(self.refusals.idle_max());
-        close_all(self.idle.split_off(kept), owner).await
-    }
-
     /// Returns the copy row of a chunk's table as it will be after this chunk and the table's chunks in flight are committed.
     fn copy_row(&self, chunk: &Chunk, progress: &CommittedProgress) -> Result<(usize, CopyRow), Error> {
         let at = progress.copy_at(chunk.table)?;
@@ -428,12 +315,12 @@ impl CommitQueue {
         let (load_outcome, commit_time) = match outcome {
             TransactionOutcome::Committed(load_outcome, commit_time) => (load_outcome, commit_time),
             TransactionOutcome::RolledBack => {
-                self.release(session);
+                self.pool.release(session);
                 return self.apply_serially(work, writer).await;
             }
             TransactionOutcome::Lost(error) => return Err(error),
         };
-        self.release(session);
+        self.pool.release(session);
         match &work {
             Work::Group(_) => self.groups.failures = 0,
             Work::Chunks(chunks, _) if load_outcome == LoadOutcome::Refused => writer.tables.disable_load_data(chunks[0].table),
@@ -443,20 +330,16 @@ impl CommitQueue {
         let completion = Completion {
             weight: ticket.weight,
             commit_time,
-            was_saturated: self.in_flight.len() + 1 >= self.concurrency.limit(),
+            was_saturated: self.in_flight.len() + 1 >= self.pool.connection_limit(),
         };
-        if ticket.readers == 0 {
-            self.concurrency.completed(self.began.elapsed(), completion);
-        } else if let Some(readers) = self.readers.close_if_refused().await {
-            self.record_refusal(readers + 1);
-        }
+        self.pool.record_commit(completion, ticket.readers > 0).await;
         Ok(vec![CompletedWork { seq, work }])
     }
 
     /// Reapplies the rolled-back transactions serially, in order.
     async fn apply_serially(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
         debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
-        self.concurrency.reduce_to(self.concurrency.limit() / 2);
+        self.pool.record_rollback();
         match &work {
             Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, SERIAL_GROUPS),
             Work::Chunks(..) => self.chunks.failed(1, SERIAL_CHUNKS),
@@ -465,11 +348,11 @@ impl CommitQueue {
         while let Some(InFlight { task, .. }) = self.in_flight.pop_front() {
             let FinishedTask { session, work, outcome } = unwrap_join(task.await);
             if !matches!(outcome, TransactionOutcome::Lost(_)) {
-                self.release(session);
+                self.pool.release(session);
             }
             all.push(work);
         }
-        self.lend_if_limited(writer.committer);
+        self.pool.lend_if_limited(writer.committer);
         let mut completed = Vec::new();
         for work in all {
             let seq = match &work {
@@ -492,163 +375,8 @@ impl CommitQueue {
         Ok(completed)
     }
 
-    /// Takes a connection from the pool, or opens a new one. Connections that have been idle for a while are discarded first,
-    /// because the server may already have closed them.
-    pub(crate) async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
-        self.close_idle(owner).await?;
-        match self.idle.pop() {
-            Some(session) => Ok(session),
-            None => owner.connect().await,
-        }
-    }
-
-    /// Puts a connection back into the pool. The connection must have no open transaction.
-    pub(crate) fn release(&mut self, session: ApplySession) {
-        self.idle.push(session);
-    }
-
-    /// Closes connections that were idle for a while.
-    pub(crate) async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
-        self.readers.close_idle(IDLE_MAX).await;
-        let idle = std::mem::take(&mut self.idle);
-        let (old, kept) = idle
-            .into_iter()
-            .partition::<Vec<_>, _>(|session| session.idle_time() > IDLE_MAX);
-        self.idle = kept;
-        close_all(old, owner).await
-    }
-
     /// Closes the idle connections. Busy connections are closed when their tasks end.
     pub(crate) async fn close(self) {
-        self.readers.close_idle(Duration::ZERO).await;
-        for session in self.idle {
-            session.close().await;
-        }
-    }
-}
-
-async fn close_all(sessions: Vec<ApplySession>, owner: &mut Owner) -> Result<(), Error> {
-    for session in sessions {
-        owner.close_session(session.into_session()).await?;
-    }
-    Ok(())
-}
-
-fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, TargetTable>, Error> {
-    let entry = |id| Ok((id, tables.get(id)?.clone()));
-    match work {
-        Work::Group(group) => group.tables.iter().map(|effect| entry(effect.table)).collect(),
-        Work::Chunks(chunks, _) => chunks.iter().map(|chunk| entry(chunk.table)).collect(),
-    }
-}
-
-struct QueuedTransaction {
-    tables: HashMap<SchemaId, TargetTable>,
-    /// Empty for a chunk.
-    schedule: Schedule,
-    check: RowCheck,
-    frame: CommitFrame,
-    /// Becomes true when the previous transaction commits. The channel closes if that transaction fails.
-    predecessor: Option<watch::Receiver<bool>>,
-    committed: watch::Sender<bool>,
-    read_ahead: Option<ReadAhead>,
-}
-
-impl QueuedTransaction {
-    async fn run(mut self, mut session: ApplySession, work: Work) -> FinishedTask {
-        let outcome = match self.commit(&mut session, &work).await {
-            Ok(outcome) => outcome,
-            Err(
-                GroupFailure::Commit(error) | GroupFailure::Other(error) | GroupFailure::Statement { error: Some(error), .. },
-            ) if error.is_connection_gone() => TransactionOutcome::Lost(error),
-            Err(_) => TransactionOutcome::RolledBack,
-        };
-        FinishedTask { session, work, outcome }
-    }
-
-    /// After an error the transaction is rolled back, unless the connection is gone.
-    async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
-        let Schedule { early, late } = std::mem::take(&mut self.schedule);
-        let mark = self.frame.origin_mark.clone();
-        let mark = mark.as_deref();
-        let executed = match work {
-            Work::Group(_) => {
-                let has_events = self.tables.values().any(|table| table.events.is_some());
-                // This connection does not accept row events, and SQL cannot replace every event. Fail, so that the group is
-                // replayed on the writer's connection.
-                if has_events && !session.accepts_row_events().await.map_err(GroupFailure::Other)? {
-                    return Err(GroupFailure::NEEDS_REPLAY);
-                }
-                self.write(session, mark, early).await.map(|()| LoadOutcome::Fine)
-            }
-            Work::Chunks(chunks, _) => match chunks.as_slice() {
-                [chunk] => chunk_rows::write(session, &self.tables[&chunk.table], chunk, mark).await,
-                small => chunk_rows::write_batch(session, &self.tables, small, mark).await,
-            },
-        };
-        let load_outcome = session.rollback_on_error(executed).await?;
-        // This keeps the check out of the part that runs in order.
-        let checked = session.check_written_tables().await.map_err(GroupFailure::Other);
-        session.rollback_on_error(checked).await?;
-        let late = self.prepare(session, late).map_err(GroupFailure::Other);
-        let late = session.rollback_on_error(late).await?;
-        if let Some(predecessor) = &mut self.predecessor
-            && predecessor.wait_for(|is_committed| *is_committed).await.is_err()
-        {
-            session.rollback().await.map_err(GroupFailure::Other)?;
-            return Ok(TransactionOutcome::RolledBack);
-        }
-        let executed = self.execute(session, None, &late).await;
-        session.rollback_on_error(executed).await?;
-        let began = Instant::now();
-        let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
-        session.rollback_on_error(committed).await?;
-        self.committed.send_replace(true);
-        Ok(TransactionOutcome::Committed(load_outcome, began.elapsed()))
-    }
-
-    async fn write(
-        &mut self,
-        session: &mut ApplySession,
-        mark: Option<&str>,
-        effects: Vec<TableEffect>,
-    ) -> Result<(), GroupFailure> {
-        let statements = self.prepare(session, effects)?;
-        self.execute(session, mark, &statements).await
-    }
-
-    /// Returns the statements for the effects, or hands the effects to the read-ahead and returns none.
-    fn prepare(&mut self, session: &ApplySession, effects: Vec<TableEffect>) -> Result<Vec<CheckedStatement>, Error> {
-        match &mut self.read_ahead {
-            Some(read_ahead) => read_ahead.extend(effects, &self.tables).map(|()| Vec::new()),
-            None => self.statements(session, &effects),
-        }
-    }
-
-    /// Writes the origin mark `mark`, and what `prepare` has prepared.
-    async fn execute(
-        &mut self,
-        session: &mut ApplySession,
-        mark: Option<&str>,
-        statements: &[CheckedStatement],
-    ) -> Result<(), GroupFailure> {
-        session.execute_marked(mark, statements).await?;
-        while let Some(read_ahead) = &mut self.read_ahead
-            && let Some(slice) = read_ahead.next(&self.tables).await?
-        {
-            let statements = self.statements(session, &[slice])?;
-            session.execute(&statements).await?;
-        }
-        Ok(())
-    }
-
-    fn statements(&self, session: &ApplySession, effects: &[TableEffect]) -> Result<Vec<CheckedStatement>, Error> {
-        group_statements(
-            effects,
-            |id| Ok(&self.tables[&id]),
-            GROUP_ROWS_MIN,
-            session.limits(),
-            self.check,
-        )
+        self.pool.close().await;
     }
 }

@@ -18,10 +18,13 @@ use crate::sink::target_tables::{GROUP_ROWS_MIN, PREFER_SQL, TargetTables};
 pub(crate) mod commit_queue;
 pub(crate) mod empty_transactions;
 pub(crate) mod multipart_transaction;
+mod queued_transaction;
 mod read_ahead;
+pub(crate) mod writer_pool;
 
-pub use commit_queue::{CommitQueue, CompletedWork, Work};
+pub use commit_queue::{CommitQueue, CompletedWork};
 pub use multipart_transaction::MultipartTransaction;
+pub use queued_transaction::Work;
 
 /// Applies one target transaction at a time. Borrowed from `Target` for one operation.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ use tracing::debug;
 use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::sink::rows::page_reads;
 use crate::sink::target_tables::TargetTable;
 

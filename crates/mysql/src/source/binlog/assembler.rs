@@ -24,7 +24,7 @@ use peer_replication::stream::{BinlogPosition, DdlStep, Origin, ReaderEvent, Tra
 use peer_schema::row::{Change, memory_bytes};
 
 use crate::error::Error;
-use crate::error_fix::log_full_rows;
+use crate::error::error_fix::log_full_rows;
 use crate::source::binlog::details::DetailReader;
 use crate::source::binlog::event::{self, CorruptEvent, Event, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::source::binlog::framer::{EmptyRange, LogEntry};
@@ -113,10 +113,12 @@ impl Assembler {
         self.details = Some(DetailReader::new(with_queries));
     }
 
-    /// From now on, stores the time whenever a statement may have changed views, stored programs or accounts. It also stores the current
-    /// time, because an earlier reader may have passed such a statement.
+    /// From now on, stores the time whenever a statement may have changed views, stored programs or accounts. The first reader of a
+    /// task also stores the current time, because an earlier task may have passed such a statement.
     pub(crate) fn signal_statements(&mut self, read_us: Arc<AtomicU64>) {
-        read_us.store(unix_us(), Ordering::Relaxed);
+        if read_us.load(Ordering::Relaxed) == 0 {
+            read_us.store(unix_us(), Ordering::Relaxed);
+        }
         self.statement_read_us = read_us;
     }
 

@@ -7,6 +7,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use crate::source::binlog::dump_feed::FeedError;
 use mysql_common::constants::CapabilityFlags;
 use mysql_common::packets::binlog_request::BinlogRequest;
 use mysql_common::packets::{ComRegisterSlave, GnoInterval, Sid, Tag};
@@ -16,11 +17,11 @@ use peer_schema::stable_hash::{hash64, uuid_of};
 use tokio::time::timeout;
 
 use crate::connector::Database;
+use crate::error::server_message;
 use crate::error::{Error, REGISTER};
 use crate::flavor::Flavor;
-use crate::login::{ClientOptions, PendingLogin, serialized};
-use crate::packet_socket::PacketSocket;
-use crate::server_message;
+use crate::protocol::login::{ClientOptions, PendingLogin, serialized};
+use crate::protocol::packet_socket::PacketSocket;
 use crate::source::binlog::dump_feed::{DumpFeed, FeedItem};
 use crate::source::binlog::marks::TransactionMarks;
 use crate::source::binlog::{listing, positions};
@@ -145,7 +146,10 @@ impl DumpConnection {
         // The driver's parser panics on some damaged events; that must not end the task.
         let step = catch_unwind(AssertUnwindSafe(|| self.feed.step_copying(copy)));
         let step = step.map_err(|_panic| self.packets.lost("the driver could not read an event"))?;
-        step.map_err(|error| self.packets.explain("the binlog dump", error))
+        step.map_err(|error| match error {
+            FeedError::Server(refusal) => self.packets.explain("the binlog dump", refusal),
+            FeedError::Damaged(damage) => self.packets.lost(&damage.to_string()),
+        })
     }
 
     /// Waits for more bytes. Cancel-safe.

@@ -7,6 +7,7 @@
 use bytes::{Buf, BytesMut};
 use mysql_common::binlog::events::BinlogEventHeader;
 
+use crate::protocol::packet_socket::ErrorPacket;
 use crate::source::binlog::event::{CorruptEvent, EVENT_BYTES_MAX, Event, kind};
 use crate::source::binlog::payload::Payload;
 
@@ -30,8 +31,8 @@ const HEAD_BYTES: usize = 1 + BinlogEventHeader::LEN;
 /// What the server sent instead of an event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FeedError {
-    #[error("error {code}")]
-    Server { code: u16, message: String },
+    #[error("error {}", .0.code)]
+    Server(ErrorPacket),
     #[error(transparent)]
     Damaged(#[from] CorruptEvent),
 }
@@ -203,26 +204,12 @@ impl DumpFeed {
                 self.has_checksum = event.has_checksum();
                 Ok(FeedItem::Event(event))
             }
-            Some(&ERROR) => Err(server_error(packet)),
+            Some(&ERROR) => Err(FeedError::Server(
+                ErrorPacket::parse(packet).ok_or(CorruptEvent("an error packet without an error number"))?,
+            )),
             Some(&END) if packet.len() < 8 => Ok(FeedItem::End),
             _ => Err(CorruptEvent("a packet that is not part of a binlog dump").into()),
         }
-    }
-}
-
-/// Parses an error packet, with or without an SQLSTATE before the message.
-pub(crate) fn server_error(packet: &[u8]) -> FeedError {
-    let Some((&[_, low, high], text)) = packet.split_first_chunk() else {
-        return CorruptEvent("an error packet without an error number").into();
-    };
-    let text = if text.first() == Some(&b'#') {
-        text.get(6..).unwrap_or_default()
-    } else {
-        text
-    };
-    FeedError::Server {
-        code: u16::from_le_bytes([low, high]),
-        message: String::from_utf8_lossy(text).into_owned(),
     }
 }
 
@@ -421,6 +408,6 @@ mod tests {
         let error = delivered(&mut DumpFeed::new(), &packet, 3).unwrap_err();
         let code = 1236;
         let message = "purged".to_owned();
-        assert_eq!(error, FeedError::Server { code, message });
+        assert_eq!(error, FeedError::Server(ErrorPacket { code, message }));
     }
 }

@@ -16,7 +16,7 @@ use peer_schema::sql::token::{Escapes, SqlToken, characters, tokens};
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::grants::Grants;
+use crate::server::grants::Grants;
 use crate::session::Session;
 use crate::source::binlog::listing::EventListing;
 use crate::source::binlog::positions::binlog_end;

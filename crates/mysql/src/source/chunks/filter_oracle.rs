@@ -15,7 +15,7 @@ use peer_schema::table::{Column, ColumnKind, SchemaId};
 use crate::connector::Database;
 use crate::error::Error;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::source::chunks::key_literal;
 use crate::source::session;
 

@@ -13,8 +13,8 @@ use peer_schema::quote::identifier;
 use peer_schema::row::{Row, RowLayout};
 use peer_schema::table::{ColumnKind, TableSchema, add_inputs};
 
-use crate::canonical::encode_value;
 use crate::error::Error;
+use crate::schema::canonical::encode_value;
 use crate::session::CALL_TIMEOUT;
 use crate::source::chunks::filter_oracle::{FilterOracle, constant};
 

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::flavor::Flavor;
 use crate::schema::inspect;
 use crate::session::Session;
-use crate::session_settings::SessionPurpose;
+use crate::session::session_settings::SessionPurpose;
 use crate::source::chunks::key_range::literals;
 use crate::source::session;
 

@@ -5,7 +5,7 @@ use peer_replication::diagnostic::{Diagnostic, ErrorCode, Side};
 use peer_schema::printable::abbreviated_list;
 use peer_schema::sql::name::TableName;
 
-use crate::grants::Grants;
+use crate::server::grants::Grants;
 
 pub(crate) const LOCKS: Check<'_> = Check::new(ErrorCode::LockTablesPrivilege, "LOCK TABLES on the source");
 

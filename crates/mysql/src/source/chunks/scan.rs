@@ -15,9 +15,9 @@ use peer_schema::table::TableSchema;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use crate::canonical::{self, RowEncoder};
 use crate::connector::Database;
 use crate::error::Error;
+use crate::schema::canonical::{self, RowEncoder};
 use crate::session::Session;
 use crate::source::binlog::positions;
 use crate::source::chunks::blocking_monitor::{Watchdog, kill};

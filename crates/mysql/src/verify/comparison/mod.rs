@@ -39,7 +39,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::connector::Database;
 use crate::error::Error;
-use crate::server_load::ServerLoad;
+use crate::server::server_load::ServerLoad;
 use crate::source::chunks::chunk_reader::KeyRange;
 use crate::verify::digester_pool::{DigesterPool, PooledDigester};
 use crate::verify::export::ExportWriter;

@@ -144,7 +144,9 @@ fn provide_table(draft: &mut Draft<'_>, statement: &Statement<'_>, table: &mut T
     if !is_part && others.is_empty() && !is_mixed(table) {
         if current.take().is_some() {
             if draft.has_rows(&name, RowSet::All)? {
-                return Err(statement.name_conflict(&name, safeguards::move_to_backup(draft, &name)?).into());
+                return Err(statement
+                    .name_conflict(&name, safeguards::move_to_backup(draft, &name)?)
+                    .into());
             }
             draft.push(Step::DropTable(name))?;
         }

@@ -7,6 +7,7 @@ use crate::contract::{SurplusRows, changed_filter, skipped_writes, surplus_rows}
 use crate::ddl::mask_guard::changed_mask;
 use crate::ddl::online_change;
 use crate::diagnostic::{Action, Remedy};
+use crate::job::skip::ddl_without_effect;
 use crate::planner::draft::Draft;
 use crate::planner::plan::Planned;
 use crate::planner::rules::{Reaction, TableEvent, Tenancy};
@@ -27,7 +28,9 @@ pub(super) fn react(draft: &Draft<'_>, statement: &Statement<'_>, table: &TableS
     // A resynchronization would also skip the deletes that follow the statement, and cannot repeat them in a shared table.
     let drops = statement.ddl.steps.iter().filter(|step| matches!(step, DdlStep::Drop { .. }));
     let drops_one_table = statement.ddl.kind == DdlKind::DropTable && drops.count() == 1;
+    let can_skip = ddl_without_effect(&statement.ddl, std::slice::from_ref(table)).is_ok();
     let fix = match (draft.settings.role, event) {
+        _ if !can_skip => Remedy::Resync,
         (_, TableEvent::Truncate) | (TargetRole::Active, TableEvent::DropTable) => Remedy::Skip,
         (_, TableEvent::DropTable) if drops_one_table => Remedy::Skip,
         _ => Remedy::Resync,

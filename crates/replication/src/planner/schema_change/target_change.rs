@@ -199,7 +199,10 @@ impl TargetChange {
     }
 
     /// Adapts the change to the table's other rows, and records the retired columns in the contract of `table`.
-    pub(super) fn reconcile(&mut self, draft: &Draft<'_>, table: &mut TableSchema,
+    pub(super) fn reconcile(
+        &mut self,
+        draft: &Draft<'_>,
+        table: &mut TableSchema,
         tenancy: Tenancy,
         others: &[Writer],
         attempt: &Attempt,

@@ -8,7 +8,12 @@ use super::database::{Table, default_value};
 use crate::scenario::Row;
 
 pub fn contains(rows: &RowSet, table: &Table, row: &Row) -> bool {
-    let known = |column: &str| table.definition.column(column).unwrap_or_else(|| panic!("no column {column} for {rows:?}"));
+    let known = |column: &str| {
+        table
+            .definition
+            .column(column)
+            .unwrap_or_else(|| panic!("no column {column} for {rows:?}"))
+    };
     match rows {
         RowSet::All => true,
         RowSet::Empty => false,
@@ -18,7 +23,11 @@ pub fn contains(rows: &RowSet, table: &Table, row: &Row) -> bool {
             let value = match filler {
                 Filler::Null => None,
                 Filler::Default => default_value(known(column)),
-                Filler::Common { rows, .. } => table.rows.iter().find(|row| contains(rows, table, row)).and_then(|row| row.get(column).copied()),
+                Filler::Common { rows, .. } => table
+                    .rows
+                    .iter()
+                    .find(|row| contains(rows, table, row))
+                    .and_then(|row| row.get(column).copied()),
             };
             row.get(&known(column).name).copied() == value
         }
@@ -55,7 +64,9 @@ fn comparison<'a>(words: &mut Peekable<impl Iterator<Item = &'a str>>, row: &Row
         return is_true;
     }
     let (operator, operand) = (words.next().unwrap(), words.next().unwrap());
-    let Some(value) = row.get(first) else { return operator == "IS" };
+    let Some(value) = row.get(first) else {
+        return operator == "IS";
+    };
     let number = || operand.parse::<i64>().unwrap();
     match operator {
         "IS" => false,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use itertools::Itertools;
 use peer_replication::ddl::statement::{self, DdlStatement, TableBody};
 use peer_schema::definition::{
     ChangeIntent, ColumnDefault, ColumnDefinition, DataType, DdlSession, Sign, StatementContext, TableDefinition, sql_mode,
@@ -15,6 +16,7 @@ pub const DUPLICATE_KEY: u16 = 1062;
 pub const NO_SUCH_TABLE: u16 = 1146;
 const TABLE_EXISTS: u16 = 1050;
 const NO_SUCH_COLUMN: u16 = 1054;
+const WRONG_NAME: u16 = 1060;
 const OUT_OF_RANGE: u16 = 1264;
 const NO_DEFAULT: u16 = 1364;
 const OTHER_LAYOUT: u16 = 1736;
@@ -69,14 +71,22 @@ impl Table {
     pub fn snapshot(&self) -> Snapshot {
         let mut rows = self.rows.clone();
         rows.sort_by_key(|row| row["id"]);
-        Snapshot { columns: self.definition.columns.iter().map(|column| column.name.clone()).collect(), rows }
+        Snapshot {
+            columns: self.definition.columns.iter().map(|column| column.name.clone()).collect(),
+            rows,
+        }
     }
 
     /// Omitted columns get their defaults. `None` stands for NULL.
     pub fn insert(&mut self, values: &[(String, Option<i64>)]) -> Result<(), u16> {
-        let defaults = self.definition.columns.iter().filter_map(|column| Some((column.name.clone(), default_value(column)?)));
+        let defaults = self
+            .definition
+            .columns
+            .iter()
+            .filter_map(|column| Some((column.name.clone(), default_value(column)?)));
         self.rows.push(defaults.collect());
-        self.update(self.rows.len() - 1, values).inspect_err(|_| drop(self.rows.pop()))
+        self.update(self.rows.len() - 1, values)
+            .inspect_err(|_| drop(self.rows.pop()))
     }
 
     pub fn update(&mut self, position: usize, values: &[(String, Option<i64>)]) -> Result<(), u16> {
@@ -96,7 +106,10 @@ impl Table {
     fn require_unique(&self) -> Result<(), u16> {
         for index in self.definition.indexes.iter().filter(|index| index.is_unique()) {
             let mut seen = HashSet::new();
-            let mut keys = self.rows.iter().filter_map(|row| index.columns().map(|column| row.get(column)).collect::<Option<Vec<_>>>());
+            let mut keys = self
+                .rows
+                .iter()
+                .filter_map(|row| index.columns().map(|column| row.get(column)).collect::<Option<Vec<_>>>());
             if !keys.all(|key| seen.insert(key)) {
                 return Err(DUPLICATE_KEY);
             }
@@ -107,13 +120,30 @@ impl Table {
     /// Only the partition `even` is ever emptied.
     pub fn alter(&mut self, sql: &str, name: &TableName, is_strict: bool) -> Result<(), u16> {
         let (definition, intent) = define(sql, name, Some(&self.definition))?;
+        let indexes = &self.definition.indexes;
+        let has_dropped_index = |name: &String| indexes.iter().any(|index| index.name == *name);
+        if !definition.columns.iter().map(|column| &column.name).all_unique()
+            || !definition.indexes.iter().map(|index| &index.name).all_unique()
+            || !intent.dropped_indexes.iter().all(has_dropped_index)
+        {
+            return Err(WRONG_NAME);
+        }
         let mut rows = Vec::new();
         for old in self.rows.iter().filter(|row| !intent.removes_rows() || row["id"] % 2 == 1) {
-            let value = |column: &ColumnDefinition| match self.definition.columns.iter().find(|old| intent.supplies(&old.name, &column.name)) {
+            let value = |column: &ColumnDefinition| match self
+                .definition
+                .columns
+                .iter()
+                .find(|old| intent.supplies(&old.name, &column.name))
+            {
                 Some(origin) => old.get(&origin.name).copied(),
                 None => default_value(column).or((!column.is_nullable).then_some(0)),
             };
-            let mut row = definition.columns.iter().filter_map(|column| Some((column.name.clone(), value(column)?))).collect();
+            let mut row = definition
+                .columns
+                .iter()
+                .filter_map(|column| Some((column.name.clone(), value(column)?)))
+                .collect();
             fit(&mut row, &definition, is_strict)?;
             rows.push(row);
         }
@@ -127,7 +157,9 @@ impl Table {
 /// Outside strict mode, a value that does not fit is adjusted.
 fn fit(row: &mut Row, definition: &TableDefinition, is_strict: bool) -> Result<(), u16> {
     for column in &definition.columns {
-        let DataType::Int { bytes, sign, .. } = column.data_type else { continue };
+        let DataType::Int { bytes, sign, .. } = column.data_type else {
+            continue;
+        };
         let max = i64::try_from(u64::MAX >> (64 - 8 * bytes + u8::from(sign == Sign::Signed))).unwrap_or(i64::MAX);
         match row.get(&column.name) {
             Some(value) if *value > max && is_strict => return Err(OUT_OF_RANGE),
@@ -149,7 +181,13 @@ impl Database {
         if self.tables.contains_key(name) {
             return Err(TABLE_EXISTS);
         }
-        self.tables.insert(name.clone(), Table { definition, rows: Vec::new() });
+        self.tables.insert(
+            name.clone(),
+            Table {
+                definition,
+                rows: Vec::new(),
+            },
+        );
         Ok(())
     }
 
@@ -182,7 +220,12 @@ impl Database {
                 let values: Vec<_> = row.iter().map(|(column, value)| (column.clone(), Some(*value))).collect();
                 self.table(&qualified(table))?.insert(&values)
             }
-            Statement::Update { table, id, column, value } => {
+            Statement::Update {
+                table,
+                id,
+                column,
+                value,
+            } => {
                 let table = self.table(&qualified(table))?;
                 let position = table.rows.iter().position(|row| row["id"] == *id).unwrap();
                 table.update(position, &[(column.clone(), Some(*value))])
@@ -193,7 +236,10 @@ impl Database {
             }
             Statement::Fill { from, to, columns } => {
                 for row in self.table(&qualified(from))?.rows.clone() {
-                    let values: Vec<_> = columns.iter().map(|(old, new)| (new.clone(), row.get(old).copied())).collect();
+                    let values: Vec<_> = columns
+                        .iter()
+                        .map(|(old, new)| (new.clone(), row.get(old).copied()))
+                        .collect();
                     self.table(&qualified(to))?.insert(&values)?;
                 }
                 Ok(())
@@ -203,7 +249,11 @@ impl Database {
 
     fn execute_ddl(&mut self, sql: &str) -> Result<(), u16> {
         match statement::read(sql.as_bytes(), &session()) {
-            Some(DdlStatement::CreateTable { table, body: TableBody::Like(model), .. }) => {
+            Some(DdlStatement::CreateTable {
+                table,
+                body: TableBody::Like(model),
+                ..
+            }) => {
                 let definition = self.table(&model)?.definition.create_like(&table.table);
                 self.create(&table, definition)
             }

@@ -56,7 +56,13 @@ enum Failure {
 
 impl Target {
     pub fn new(crashes: Crashes) -> Self {
-        Self { database: Database::default(), jobs: BTreeMap::new(), crashes, executed: Vec::new(), history: Vec::new() }
+        Self {
+            database: Database::default(),
+            jobs: BTreeMap::new(),
+            crashes,
+            executed: Vec::new(),
+            history: Vec::new(),
+        }
     }
 
     pub fn record(&mut self, job: &JobId) -> &mut JobRecord {
@@ -69,7 +75,12 @@ impl Target {
         &mut self.record(job).progress
     }
 
-    pub fn run<E: Event>(&mut self, settings: &TargetSettings, event: &E, facts: &mut TargetFacts) -> Result<E::Outcome, Interruption> {
+    pub fn run<E: Event>(
+        &mut self,
+        settings: &TargetSettings,
+        event: &E,
+        facts: &mut TargetFacts,
+    ) -> Result<E::Outcome, Interruption> {
         let mut done = Vec::new();
         let mut refused: Option<(Step, Failure)> = None;
         loop {
@@ -102,7 +113,10 @@ impl Target {
                     continue;
                 };
                 match (&step, &failure) {
-                    (Step::Alter(alteration), Failure::Server(code)) => facts.table_mut(&alteration.table).refusals.push(Refusal::Statement(Some(*code))),
+                    (Step::Alter(alteration), Failure::Server(code)) => facts
+                        .table_mut(&alteration.table)
+                        .refusals
+                        .push(Refusal::Statement(Some(*code))),
                     (Step::Expect { table, .. }, _) => facts.table_mut(table).refusals.push(Refusal::Definition),
                     _ => return Err(self.give_up(&settings.job, &step, failure)),
                 }
@@ -153,7 +167,8 @@ impl Target {
             Question::FoldsNames => facts.folds_names = Some(false),
             Question::Writers(table) => {
                 let others = self.jobs.iter().filter(|(other, _)| *other != job);
-                let all = others.flat_map(|(other, record)| record.progress.tables.iter().map(move |own| (other.clone(), own.clone())));
+                let all =
+                    others.flat_map(|(other, record)| record.progress.tables.iter().map(move |own| (other.clone(), own.clone())));
                 facts.table_mut(table).writers = Some(all.filter(|(_, own)| own.target_name() == table).collect());
             }
             Question::Exists(table) => facts.table_mut(table).exists = Some(self.database.tables.contains_key(table)),
@@ -165,7 +180,9 @@ impl Target {
                 let has_rows = table.rows.iter().any(|row| contains(&search.rows, table, row));
                 facts.table_mut(name).searches.push((search.clone(), has_rows));
             }
-            Question::RowCount(name) => facts.table_mut(name).row_count = Some(self.database.table(name).map_err(missing)?.rows.len() as u64),
+            Question::RowCount(name) => {
+                facts.table_mut(name).row_count = Some(self.database.table(name).map_err(missing)?.rows.len() as u64)
+            }
             Question::Checksum(name) => {
                 let rows = &self.database.table(name).map_err(missing)?.rows;
                 facts.table_mut(name).checksum = Some(rows.iter().flat_map(|row| row.values()).sum::<i64>().unsigned_abs());
@@ -178,11 +195,16 @@ impl Target {
     fn execute_honestly(&mut self, settings: &TargetSettings, step: &Step) -> Result<(), Failure> {
         let cells = |database: &Database| -> usize {
             let visible = database.tables.iter().filter(|(name, _)| !name.table.starts_with('_'));
-            visible.map(|(_, table)| table.rows.len() * table.definition.columns.len()).sum()
+            visible
+                .map(|(_, table)| table.rows.len() * table.definition.columns.len())
+                .sum()
         };
         let before = cells(&self.database);
         self.execute(settings, step)?;
-        assert!(cells(&self.database) >= before || !step.destroys().is_empty(), "`{step}` has destroyed data");
+        assert!(
+            cells(&self.database) >= before || !step.destroys().is_empty(),
+            "`{step}` has destroyed data"
+        );
         Ok(())
     }
 
@@ -203,21 +225,38 @@ impl Target {
             }
             Step::ForgetSharing(table) => drop(self.record(&settings.job).shared_tables.remove(table)),
             Step::CreateTable { table, .. } => database.create(&table.name, table.translated(settings.server))?,
-            Step::CreateStagingTable { table, foreign_indexes, .. } => {
+            Step::CreateStagingTable {
+                table, foreign_indexes, ..
+            } => {
                 let mut definition = table.translated(settings.server);
                 let live = database.tables.get(&table.name).map(|live| &live.definition);
-                definition.indexes.extend(foreign_indexes.iter().filter_map(|name| live?.index(name)).cloned());
+                definition
+                    .indexes
+                    .extend(foreign_indexes.iter().filter_map(|name| live?.index(name)).cloned());
                 database.create(&staging_name(&table.name), definition)?;
             }
             Step::Alter(alteration) => {
                 let table = database.table(&alteration.table)?;
-                if let Some(sql) = alteration.change().statement(&alteration.table, &alteration.current, settings.server) {
-                    table.alter(&sql, &alteration.table, alteration.session.has_mode(sql_mode::STRICT_ALL_TABLES))?;
+                if let Some(sql) = alteration
+                    .change()
+                    .statement(&alteration.table, &alteration.current, settings.server)
+                {
+                    table.alter(
+                        &sql,
+                        &alteration.table,
+                        alteration.session.has_mode(sql_mode::STRICT_ALL_TABLES),
+                    )?;
                 }
             }
             Step::Expect { table, expectation } => {
-                let found = database.tables.get(table).map(|table| table.definition.clone()).unwrap_or_default();
-                expectation.check(table, &found, settings.server).map_err(Failure::Unexpected)?;
+                let found = database
+                    .tables
+                    .get(table)
+                    .map(|table| table.definition.clone())
+                    .unwrap_or_default();
+                expectation
+                    .check(table, &found, settings.server)
+                    .map_err(Failure::Unexpected)?;
             }
             Step::ExchangePartition { table, with, .. } => database.exchange_even_rows(table, with)?,
             Step::Rename(pairs) => {
@@ -237,7 +276,9 @@ impl Target {
                 let old = table.clone();
                 table.rows.retain(|row| !contains(rows, &old, row));
             }
-            Step::MarkRows { table, rows, columns, .. } => {
+            Step::MarkRows {
+                table, rows, columns, ..
+            } => {
                 let table = database.table(table)?;
                 let old = table.clone();
                 for row in table.rows.iter_mut().filter(|row| contains(rows, &old, row)) {

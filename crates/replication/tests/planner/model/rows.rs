@@ -13,13 +13,22 @@ use crate::scenario::Row;
 /// Returns the target's columns and values for a source row; `None` if the rule excludes it.
 fn project(source: &TableSchema, row: &Row) -> Option<Vec<(String, Option<i64>)>> {
     let map = source.map.as_deref();
-    if map.and_then(|map| map.filter.as_ref()).is_some_and(|filter| !matches_filter(filter, row)) {
+    if map
+        .and_then(|map| map.filter.as_ref())
+        .is_some_and(|filter| !matches_filter(filter, row))
+    {
         return None;
     }
     let value = |position: usize| row.get(&source.columns[position].name).copied();
     let mut values: Vec<_> = match map.filter(|map| !map.columns.is_empty()) {
-        Some(map) => map.columns.iter().map(|mapped| (mapped.name.clone(), value(mapped.at))).collect(),
-        None => (0..source.columns.len()).map(|position| (source.columns[position].name.clone(), value(position))).collect(),
+        Some(map) => map
+            .columns
+            .iter()
+            .map(|mapped| (mapped.name.clone(), value(mapped.at)))
+            .collect(),
+        None => (0..source.columns.len())
+            .map(|position| (source.columns[position].name.clone(), value(position)))
+            .collect(),
     };
     if source.transforms().origin_filter().is_some() {
         values.push(("site".into(), Some(if source.name.table == "s" { 2 } else { 1 })));
@@ -42,7 +51,12 @@ fn upsert(table: &mut Table, row: &Row, values: &[(String, Option<i64>)]) -> Res
 }
 
 /// Applies a change from the log. In a table that `is_stale`, a missing or existing row is no conflict.
-pub fn apply(source: &TableSchema, table: &mut Table, (before, after): (Option<&Row>, Option<&Row>), is_stale: bool) -> Result<(), Interruption> {
+pub fn apply(
+    source: &TableSchema,
+    table: &mut Table,
+    (before, after): (Option<&Row>, Option<&Row>),
+    is_stale: bool,
+) -> Result<(), Interruption> {
     let row = after.or(before).unwrap();
     let Some(values) = project(source, row) else { return Ok(()) };
     if after.is_none() && source.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete)) {
@@ -50,7 +64,12 @@ pub fn apply(source: &TableSchema, table: &mut Table, (before, after): (Option<&
     }
     let found = position(table, row);
     if !is_stale && found.is_some() != before.is_some() {
-        let conflict = Diagnostic::stating(ErrorCode::RowConflict, "table", format!("conflict in row {}", row["id"]), Remedy::ResyncTable);
+        let conflict = Diagnostic::stating(
+            ErrorCode::RowConflict,
+            "table",
+            format!("conflict in row {}", row["id"]),
+            Remedy::ResyncTable,
+        );
         return Err(Interruption::Stop(conflict));
     }
     match (after, found) {
@@ -73,7 +92,9 @@ pub fn copy(source: &TableSchema, rows: &[Row], table: &mut Table, limits: Optio
     let selected: Vec<_> = rows.iter().filter_map(|row| Some((row, project(source, row)?))).collect();
     let Some(limits) = limits else {
         for (_, values) in &selected {
-            table.insert(values).map_err(|code| refusal(code, &format!("copy {values:?}")))?;
+            table
+                .insert(values)
+                .map_err(|code| refusal(code, &format!("copy {values:?}")))?;
         }
         return Ok(());
     };
@@ -84,7 +105,11 @@ pub fn copy(source: &TableSchema, rows: &[Row], table: &mut Table, limits: Optio
             _ if !is_surplus || !contains(&limits.owned_rows, &old, own) => {}
             SurplusRows::Deleted | SurplusRows::Marked => remove(source, table, position),
             SurplusRows::Kept => {}
-            SurplusRows::Unconfirmed => return Err(Interruption::Stop(ProtectedRows::Unconfirmed.diagnostic(source.target_name()))),
+            SurplusRows::Unconfirmed => {
+                return Err(Interruption::Stop(
+                    ProtectedRows::Unconfirmed.diagnostic(source.target_name()),
+                ));
+            }
         }
     }
     selected.iter().try_for_each(|(row, values)| upsert(table, row, values))

@@ -86,11 +86,21 @@ impl Sink {
             self.change_scope(source, target)?;
         }
         let record = target.record(&self.settings.job);
-        if let Some(table) = record.progress.tables.iter().find(|table| record.lost_tables.contains(&table.name)) {
+        if let Some(table) = record
+            .progress
+            .tables
+            .iter()
+            .find(|table| record.lost_tables.contains(&table.name))
+        {
             return Err(Interruption::Stop(lost_rows_diagnostic(table)));
         }
         if self.position < source.purged {
-            return Err(Interruption::Stop(Diagnostic::stating(ErrorCode::BinlogPurged, "source", "the log is purged", Remedy::Resync)));
+            return Err(Interruption::Stop(Diagnostic::stating(
+                ErrorCode::BinlogPurged,
+                "source",
+                "the log is purged",
+                Remedy::Resync,
+            )));
         }
         self.clear_tables(target)?;
         while let Some(entry) = source.log.get(self.position) {
@@ -99,11 +109,20 @@ impl Sink {
             self.position += 1;
             self.clear_tables(target)?;
         }
-        if completes_copies { self.copy_tables(source, target) } else { Ok(()) }
+        if completes_copies {
+            self.copy_tables(source, target)
+        } else {
+            Ok(())
+        }
     }
 
     fn current_tables(&self, source: &Source) -> Vec<TableSchema> {
-        source.database.tables.keys().filter_map(|name| source.look_up(name, &self.scope().selector())).collect()
+        source
+            .database
+            .tables
+            .keys()
+            .filter_map(|name| source.look_up(name, &self.scope().selector()))
+            .collect()
     }
 
     fn start(&mut self, source: &Source, target: &mut Target) -> Result<(), Interruption> {
@@ -114,7 +133,13 @@ impl Sink {
             scope: Some(Box::new(self.scope())),
             ..Progress::default()
         };
-        let copy: Vec<CopyPlan> = (0..).take(first.tables.len()).map(|id| CopyPlan { table: SchemaId(id), rows_estimate: None }).collect();
+        let copy: Vec<CopyPlan> = (0..)
+            .take(first.tables.len())
+            .map(|id| CopyPlan {
+                table: SchemaId(id),
+                rows_estimate: None,
+            })
+            .collect();
         self.commit_table_set(TableSetChange::start(first, &copy).unwrap(), target)?;
         self.position = source.log.len();
         Ok(())
@@ -123,7 +148,13 @@ impl Sink {
     fn change_scope(&mut self, source: &Source, target: &mut Target) -> Result<(), Interruption> {
         let progress = self.progress(target);
         let scope = self.scope();
-        let mut change = ScopeChange { scope: scope.clone(), leaving: Vec::new(), copied: Vec::new(), collations: BTreeMap::new(), restart: None };
+        let mut change = ScopeChange {
+            scope: scope.clone(),
+            leaving: Vec::new(),
+            copied: Vec::new(),
+            collations: BTreeMap::new(),
+            restart: None,
+        };
         let tables = if self.needs_new_position {
             let tables = self.current_tables(source);
             let known = progress.tables.iter().map(|table| table.name.clone());
@@ -141,7 +172,14 @@ impl Sink {
             let remapped = |table: &TableSchema| with_map(table.clone(), &scope.selector(), &[]).unwrap();
             progress.tables.iter().filter(is_affected).map(remapped).collect()
         };
-        change.copied = tables.into_iter().map(|table| Replacement { table, since: TransactionSet::default(), rows_estimate: None }).collect();
+        change.copied = tables
+            .into_iter()
+            .map(|table| Replacement {
+                table,
+                since: TransactionSet::default(),
+                rows_estimate: None,
+            })
+            .collect();
         let planned = TableSetChange::update(&self.settings, progress, &change).map_err(Interruption::Stop)?;
         self.commit_table_set(planned, target)?;
         let record = target.record(&self.settings.job);
@@ -174,40 +212,70 @@ impl Sink {
             },
             Logged::Row { table, before, after } => {
                 let copy = progress.copy.iter().find(|row| row.table == *table);
-                let is_ignored = copy.is_some_and(|row| row.since.contains(&gtid(self.position)) || !row.is_done && !row.is_compared());
+                let is_ignored =
+                    copy.is_some_and(|row| row.since.contains(&gtid(self.position)) || !row.is_done && !row.is_compared());
                 let Some(table) = progress.tables.iter().find(|known| known.name == *table && !is_ignored) else {
                     return Ok(());
                 };
-                let written = target.database.table(&table.on_target().name).map_err(|code| refusal(code, "write a row"))?;
-                rows::apply(table, written, (before.as_ref(), after.as_ref()), copy.is_some_and(|row| !row.is_done))
+                let written = target
+                    .database
+                    .table(&table.on_target().name)
+                    .map_err(|code| refusal(code, "write a row"))?;
+                rows::apply(
+                    table,
+                    written,
+                    (before.as_ref(), after.as_ref()),
+                    copy.is_some_and(|row| !row.is_done),
+                )
             }
         }
     }
 
     fn change_schema(&self, mut ddl: Ddl, target: &mut Target) -> Result<(), Interruption> {
         let progress = self.progress(target);
-        let mut action = if ddl.is_preparatory() { DdlAction::Apply } else { self.settings.on_ddl.action(ddl.kind) };
+        let mut action = if ddl.is_preparatory() {
+            DdlAction::Apply
+        } else {
+            self.settings.on_ddl.action(ddl.kind)
+        };
         if self.skipped.contains(&ddl.gtid) {
             ddl = ddl_without_effect(&ddl, &progress.tables).expect("the fix has advised skipping it");
             action = DdlAction::Skip;
         }
         let request = DdlRequest {
-            mode: if action == DdlAction::Skip { DdlMode::Skip } else { DdlMode::Apply },
+            mode: if action == DdlAction::Skip {
+                DdlMode::Skip
+            } else {
+                DdlMode::Apply
+            },
             approval: (action == DdlAction::Pause).then_some(ApprovalReason::Policy),
             restarts: self.restarts,
             is_paired: false,
             wanted: self.scope().selector(),
             counted_rows: None,
         };
-        let event = SchemaChange { progress: &progress, ddl: &ddl, request: &request };
+        let event = SchemaChange {
+            progress: &progress,
+            ddl: &ddl,
+            request: &request,
+        };
         let edit = target.run(&self.settings, &event, &mut TargetFacts::default())?;
         edit.apply(target.commit(&self.settings.job));
-        target.record(&self.settings.job).journal.take_if(|entry| entry.gtid == ddl.gtid.to_string());
+        target
+            .record(&self.settings.job)
+            .journal
+            .take_if(|entry| entry.gtid == ddl.gtid.to_string());
         Ok(())
     }
 
     fn clear_tables(&self, target: &mut Target) -> Result<(), Interruption> {
-        while let Some(index) = target.record(&self.settings.job).progress.copy.iter().position(|row| row.old_rows.needs_clearing()) {
+        while let Some(index) = target
+            .record(&self.settings.job)
+            .progress
+            .copy
+            .iter()
+            .position(|row| row.old_rows.needs_clearing())
+        {
             let mut progress = self.progress(target);
             let row = &mut progress.copy[index];
             let position = progress.tables.iter().position(|table| table.name == row.table).unwrap();
@@ -221,15 +289,30 @@ impl Sink {
     }
 
     fn copy_tables(&self, source: &Source, target: &mut Target) -> Result<(), Interruption> {
-        while let Some(index) = target.record(&self.settings.job).progress.copy.iter().position(|row| !row.is_complete()) {
+        while let Some(index) = target
+            .record(&self.settings.job)
+            .progress
+            .copy
+            .iter()
+            .position(|row| !row.is_complete())
+        {
             let mut progress = self.progress(target);
             let row = &mut progress.copy[index];
             let position = progress.tables.iter().position(|table| table.name == row.table).unwrap();
             let table = &progress.tables[position];
-            let event = RowComparison { tables: &progress.tables, table };
-            let limits = row.is_compared().then(|| target.run(&self.settings, &event, &mut TargetFacts::default())).transpose()?;
+            let event = RowComparison {
+                tables: &progress.tables,
+                table,
+            };
+            let limits = row
+                .is_compared()
+                .then(|| target.run(&self.settings, &event, &mut TargetFacts::default()))
+                .transpose()?;
             let on_target = table.on_target().into_owned();
-            let written = target.database.table(&on_target.name).map_err(|code| refusal(code, "copy a table"))?;
+            let written = target
+                .database
+                .table(&on_target.name)
+                .map_err(|code| refusal(code, "copy a table"))?;
             rows::copy(table, &source.database.tables[&table.name].rows, written, limits.as_ref())?;
             if row.lacks_indexes {
                 let wanted = on_target.translated(self.settings.server);
@@ -242,7 +325,13 @@ impl Sink {
             }
             *target.commit(&self.settings.job) = progress;
         }
-        while let Some(position) = target.record(&self.settings.job).progress.tables.iter().position(|table| table.state.is_staged) {
+        while let Some(position) = target
+            .record(&self.settings.job)
+            .progress
+            .tables
+            .iter()
+            .position(|table| table.state.is_staged)
+        {
             let staged = self.progress(target).tables.swap_remove(position);
             let table = target.run(&self.settings, &StagingEnd(&staged), &mut TargetFacts::default())?;
             target.commit(&self.settings.job).tables[position] = table;

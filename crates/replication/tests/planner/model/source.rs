@@ -18,7 +18,11 @@ use crate::scenario::{Row, Statement};
 pub enum Logged {
     Ddl(String),
     /// `after` is `None` for a delete.
-    Row { table: TableName, before: Option<Row>, after: Option<Row> },
+    Row {
+        table: TableName,
+        before: Option<Row>,
+        after: Option<Row>,
+    },
     Filled(u64),
 }
 
@@ -31,13 +35,21 @@ pub struct Source {
 }
 
 pub fn gtid(position: usize) -> TransactionId {
-    format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{}", position + 1).parse().unwrap()
+    format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{}", position + 1)
+        .parse()
+        .unwrap()
 }
 
 impl Source {
     pub fn execute(&mut self, statement: &Statement) -> bool {
         let row = |database: &Database, table: &str, id: i64| {
-            database.tables.get(&qualified(table))?.rows.iter().find(|row| row["id"] == id).cloned()
+            database
+                .tables
+                .get(&qualified(table))?
+                .rows
+                .iter()
+                .find(|row| row["id"] == id)
+                .cloned()
         };
         let old = self.database.clone();
         if self.database.execute(statement).is_err() {
@@ -50,7 +62,8 @@ impl Source {
                 return true;
             }
             Statement::Fill { to, .. } => {
-                self.log.push(Logged::Filled(self.database.tables[&qualified(to)].rows.len() as u64));
+                self.log
+                    .push(Logged::Filled(self.database.tables[&qualified(to)].rows.len() as u64));
                 return true;
             }
             Statement::Insert(table, row) => (table, row["id"]),
@@ -79,7 +92,14 @@ impl Source {
     pub fn schema_change(&self, position: usize, sql: &str, progress: &Progress, wanted: &TableSelector) -> Option<Ddl> {
         let known = |name: &TableName| progress.tables.iter().find(|table| table.name == *name);
         let role = |name: &TableName| match known(name) {
-            Some(_) if progress.copy.iter().any(|row| row.table == *name && row.since.contains(&gtid(position))) => TableRole::Covered,
+            Some(_)
+                if progress
+                    .copy
+                    .iter()
+                    .any(|row| row.table == *name && row.since.contains(&gtid(position))) =>
+            {
+                TableRole::Covered
+            }
             Some(_) => TableRole::Known,
             None if wanted.choice(name).is_some() => TableRole::Missing,
             None => TableRole::Outside,
@@ -121,19 +141,29 @@ impl Source {
                 DdlStep::Swap { table, ghost } => {
                     let ghost = progress.catalog.ghost(ghost).unwrap();
                     ddl.intent = online_change::swap_intent(ghost, known(table).unwrap());
-                    ddl.ghost_rows = if let Logged::Filled(rows) = self.log[position - 1] { Some(rows) } else { None };
+                    ddl.ghost_rows = if let Logged::Filled(rows) = self.log[position - 1] {
+                        Some(rows)
+                    } else {
+                        None
+                    };
                     defined = Some(reshape::renamed(&ghost.definition, table));
                     continue;
                 }
-                DdlStep::Create { table, like, .. } | DdlStep::Catalog(CatalogChange::GhostCreated { ghost: table, like, .. }) => {
+                DdlStep::Create { table, like, .. }
+                | DdlStep::Catalog(CatalogChange::GhostCreated { ghost: table, like, .. }) => {
                     if let Some(model) = like {
-                        defined = Some(TableSchema::defined(table.clone(), known(model).unwrap().definition.create_like(&table.table)));
+                        defined = Some(TableSchema::defined(
+                            table.clone(),
+                            known(model).unwrap().definition.create_like(&table.table),
+                        ));
                         continue;
                     }
                     (&*table, None)
                 }
                 DdlStep::Execute { table } => (&*table, known(table)),
-                DdlStep::Catalog(CatalogChange::GhostAltered { ghost }) => (&*ghost, progress.catalog.ghost(ghost).map(|ghost| &ghost.definition)),
+                DdlStep::Catalog(CatalogChange::GhostAltered { ghost }) => {
+                    (&*ghost, progress.catalog.ghost(ghost).map(|ghost| &ghost.definition))
+                }
                 _ => continue,
             };
             let (definition, intent) = define(sql, name, before.map(|table| &*table.definition)).unwrap();
@@ -149,7 +179,15 @@ impl Source {
         let table = self.look_up(name, wanted)?;
         let names_it = |entry: &Logged| matches!(entry, Logged::Ddl(sql) if sql.split([' ', ',']).any(|word| word == name.table));
         let has_gap = !(is_known || enters_by_resync(&table)) || self.log[position + 1..].iter().any(names_it);
-        let since = if has_gap { self.executed() } else { TransactionSet::from_iter([gtid(position)]) };
-        Some(Box::new(Replacement { table, since, rows_estimate: None }))
+        let since = if has_gap {
+            self.executed()
+        } else {
+            TransactionSet::from_iter([gtid(position)])
+        };
+        Some(Box::new(Replacement {
+            table,
+            since,
+            rows_estimate: None,
+        }))
     }
 }

@@ -21,7 +21,12 @@ pub struct World {
 
 impl World {
     pub fn new(crashes: Crashes) -> Self {
-        Self { source: Source::default(), target: Target::new(crashes), sinks: Vec::new(), has_moved_table: false }
+        Self {
+            source: Source::default(),
+            target: Target::new(crashes),
+            sinks: Vec::new(),
+            has_moved_table: false,
+        }
     }
 
     /// Returns the statements, plans and stops so far.
@@ -32,13 +37,22 @@ impl World {
     fn stop(&mut self, job: usize, diagnostic: &Diagnostic) -> Stop {
         let is_damage = [ErrorCode::RowConflict, ErrorCode::TargetTableMissing].contains(&diagnostic.code);
         assert!(self.has_moved_table || !is_damage, "{}", diagnostic.one_line().reveal());
-        let text = format!("job{job}: {}; {}", diagnostic.one_line().reveal(), diagnostic.fix.sentence().reveal());
+        let text = format!(
+            "job{job}: {}; {}",
+            diagnostic.one_line().reveal(),
+            diagnostic.fix.sentence().reveal()
+        );
         self.target.history.push(format!("stop of {text}\n"));
         let sql = diagnostic.fix.lines().into_iter().filter_map(|line| match line {
             ActionLine::Command(command) => Some(command.split_once(';')?.0.to_owned()),
             ActionLine::Prose(_) => None,
         });
-        Stop { job, text, sql: sql.collect(), remedy: diagnostic.fix.remedy() }
+        Stop {
+            job,
+            text,
+            sql: sql.collect(),
+            remedy: diagnostic.fix.remedy(),
+        }
     }
 }
 
@@ -92,7 +106,10 @@ impl Testbed for World {
     fn follow(&mut self, stop: &Stop) {
         for sql in &stop.sql {
             self.has_moved_table |= sql.starts_with("RENAME");
-            assert!(self.on_target(&Statement::Ddl(sql.clone())), "the target refuses the fix `{sql}`");
+            assert!(
+                self.on_target(&Statement::Ddl(sql.clone())),
+                "the target refuses the fix `{sql}`"
+            );
         }
         let sink = &mut self.sinks[stop.job];
         match stop.remedy {

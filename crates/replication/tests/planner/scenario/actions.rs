@@ -78,9 +78,25 @@ const CHANGES: [Change; 13] = [
 impl Action {
     /// Returns the actions that cause an event of the decision table.
     pub fn events() -> Vec<Self> {
-        let alterations = iproduct!(CHANGES, [Method::InPlace, Method::GhOst, Method::ManualSwap]);
-        let others = [Self::TruncatePartition, Self::ExchangePartition, Self::Truncate, Self::Drop, Self::Rename, Self::NarrowRule, Self::Resync];
-        alterations.map(|(change, method)| Self::Alter(change, method)).chain(others).collect()
+        let in_place = iproduct!(CHANGES, [Method::InPlace]);
+        let by_swap = iproduct!(
+            [Change::DropColumn, Change::RenameColumn, Change::RewriteKey],
+            [Method::GhOst, Method::ManualSwap]
+        );
+        let alterations = in_place.chain(by_swap);
+        let others = [
+            Self::TruncatePartition,
+            Self::ExchangePartition,
+            Self::Truncate,
+            Self::Drop,
+            Self::Rename,
+            Self::NarrowRule,
+            Self::Resync,
+        ];
+        alterations
+            .map(|(change, method)| Self::Alter(change, method))
+            .chain(others)
+            .collect()
     }
 }
 

@@ -60,21 +60,35 @@ impl Oracle {
         if stop.contains(&format!("`{FOREIGN_COLUMN}`")) {
             self.notes.clear();
         }
-        let names_rows = ["archived rows", "skipping this statement should keep", "rows that the source lacks, and"];
+        let names_rows = [
+            "archived rows",
+            "skipping this statement should keep",
+            "rows that the source lacks, and",
+        ];
         if names_rows.iter().any(|words| stop.contains(words)) {
             self.archived_rows.clear();
         }
     }
 
     /// `sources` has each source table with the name of its target table.
-    pub fn check(&mut self, setup: &Setup, sources: &[(Snapshot, &str)], target: &BTreeMap<String, Snapshot>) -> Result<(), String> {
+    pub fn check(
+        &mut self,
+        setup: &Setup,
+        sources: &[(Snapshot, &str)],
+        target: &BTreeMap<String, Snapshot>,
+    ) -> Result<(), String> {
         self.check_kept_data(target)?;
         self.replicated_rows.clear();
         for (source, name) in sources {
             let table = target.get(*name).ok_or_else(|| format!("table {name} is missing"))?;
             for row in source.rows.iter().filter(|row| row["id"] > setup.excluded_max) {
                 let value = |own: &Row, column: &str| own.get(column).or(own.get("h").filter(|_| column == "g")).copied();
-                let is_equal = |own: &Row| source.columns.iter().all(|column| value(own, column) == row.get(column).copied());
+                let is_equal = |own: &Row| {
+                    source
+                        .columns
+                        .iter()
+                        .all(|column| value(own, column) == row.get(column).copied())
+                };
                 let found: Vec<&Row> = current_rows(table).filter(|own| own["id"] == row["id"]).collect();
                 if !matches!(found[..], [own] if is_equal(own)) {
                     return Err(format!("the source has {row:?}, but {name} has {found:?}"));
@@ -89,8 +103,11 @@ impl Oracle {
             || self.has_skipped;
         for (_, name) in sources.iter().filter(|_| !may_keep_rows) {
             // The rows of a table that has left the job may stay.
-            let has_source = |id: i64| id < 200 && (id >= 100 || sources.iter().any(|(source, own)| own == name && !is_shard(source)));
-            if let Some(row) = current_rows(&target[*name]).find(|row| has_source(row["id"]) && !self.replicated_rows.contains_key(&row["id"])) {
+            let has_source =
+                |id: i64| id < 200 && (id >= 100 || sources.iter().any(|(source, own)| own == name && !is_shard(source)));
+            if let Some(row) =
+                current_rows(&target[*name]).find(|row| has_source(row["id"]) && !self.replicated_rows.contains_key(&row["id"]))
+            {
                 return Err(format!("{name} has the surplus row {row:?}"));
             }
         }
@@ -101,7 +118,9 @@ impl Oracle {
         let all_rows = || target.values().flat_map(|table| &table.rows).chain(&self.saved_rows);
         let with_id = |id: i64| all_rows().filter(move |row| row["id"] == id);
         for row in &self.foreign_rows {
-            if !with_id(row["id"]).any(|own| row.iter().all(|(column, value)| own.get(column) == Some(value)) && !own.contains_key("deleted_at")) {
+            if !with_id(row["id"])
+                .any(|own| row.iter().all(|(column, value)| has_value(own, column, *value)) && !own.contains_key("deleted_at"))
+            {
                 return Err(format!("the foreign row {row:?} is lost"));
             }
         }
@@ -111,12 +130,23 @@ impl Oracle {
             }
         }
         for (id, note) in &self.notes {
-            if with_id(*id).next().is_some() && !with_id(*id).any(|own| own.get(FOREIGN_COLUMN) == Some(note)) {
+            // A backup from before the column was added may have a row that has since been deleted.
+            let annotated = target
+                .iter()
+                .filter(|(name, table)| !name.contains('.') || table.columns.iter().any(|column| column == FOREIGN_COLUMN));
+            let has_row = annotated.flat_map(|(_, table)| &table.rows).any(|row| row["id"] == *id);
+            if has_row && !with_id(*id).any(|own| own.get(FOREIGN_COLUMN) == Some(note)) {
                 return Err(format!("the note in row {id} is lost"));
             }
         }
         Ok(())
     }
+}
+
+/// A fix may have the operator rename a column.
+fn has_value(row: &Row, column: &str, value: i64) -> bool {
+    row.iter()
+        .any(|(name, found)| name.trim_end_matches("_old") == column && *found == value)
 }
 
 fn current_rows(table: &Snapshot) -> impl Iterator<Item = &Row> {

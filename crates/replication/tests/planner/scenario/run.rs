@@ -78,7 +78,10 @@ impl Sequence<'_> {
             Action::Rename if name == "t" && self.ddl("RENAME TABLE t TO t_x") => self.name = "t_x",
             Action::AddForeignRow if self.setup.admits_foreign_rows() => self.add_foreign_row(),
             Action::AddForeignColumn => self.add_foreign_column(),
-            Action::AddForeignIndex => drop(self.testbed.on_target(&Statement::Ddl("ALTER TABLE t ADD KEY own (id)".into()))),
+            Action::AddForeignIndex => drop(
+                self.testbed
+                    .on_target(&Statement::Ddl("ALTER TABLE t ADD KEY own (id)".into())),
+            ),
             Action::NarrowRule if !self.setup.is_two_way => {
                 self.catch_up(true)?;
                 self.setup.excluded_max += 2;
@@ -160,7 +163,10 @@ impl Sequence<'_> {
             // The first rows stay, so that later events find rows from before the job's start.
             if let Some(row) = rows.iter().skip(2).rev().nth(2) {
                 self.before_deleting(std::slice::from_ref(row));
-                self.testbed.on_source(&Statement::Delete { table: table.into(), id: row["id"] });
+                self.testbed.on_source(&Statement::Delete {
+                    table: table.into(),
+                    id: row["id"],
+                });
             }
             for offset in [0, LARGE, LARGE, 0, 0].into_iter().skip(if rows.is_empty() { 0 } else { 2 }) {
                 let row = self.new_row(writer, &columns, offset);
@@ -170,7 +176,12 @@ impl Sequence<'_> {
     }
 
     fn update(&mut self, table: &str, id: i64, column: &str, value: i64) {
-        self.testbed.on_source(&Statement::Update { table: table.into(), id, column: column.into(), value });
+        self.testbed.on_source(&Statement::Update {
+            table: table.into(),
+            id,
+            column: column.into(),
+            value,
+        });
     }
 
     fn before_deleting(&mut self, rows: &[Row]) {
@@ -213,7 +224,12 @@ impl Sequence<'_> {
         };
         let Some(column) = column.cloned() else { return };
         let stem = if change == Change::RenameColumn { &column[..1] } else { "c" };
-        let alteration = Alteration { change, method, new_name: format!("{stem}{number}"), column };
+        let alteration = Alteration {
+            change,
+            method,
+            new_name: format!("{stem}{number}"),
+            column,
+        };
         if self.alter(self.name, &alteration) && self.setup.shard != Shard::None {
             self.due_in_shard = Some(alteration);
         }
@@ -226,7 +242,12 @@ impl Sequence<'_> {
     }
 
     fn alter(&mut self, table: &str, alteration: &Alteration) -> bool {
-        let Alteration { change, method, column, new_name } = alteration;
+        let Alteration {
+            change,
+            method,
+            column,
+            new_name,
+        } = alteration;
         let clause = match change {
             Change::AddColumn => format!("ADD {new_name} INT"),
             Change::AddRequiredColumn => format!("ADD {new_name} INT NOT NULL DEFAULT 7"),
@@ -244,7 +265,11 @@ impl Sequence<'_> {
         };
         let old = self.testbed.source_table(table).unwrap_or_default();
         if *change == Change::Narrow {
-            for row in old.rows.iter().filter(|row| row.get(column).is_none_or(|value| *value > LARGE)) {
+            for row in old
+                .rows
+                .iter()
+                .filter(|row| row.get(column).is_none_or(|value| *value > LARGE))
+            {
                 let value = 1_000 + self.unique_number();
                 self.update(table, row["id"], column, value);
             }
@@ -254,10 +279,20 @@ impl Sequence<'_> {
             Change::RenameColumn if name == column => Some(new_name.clone()),
             _ => Some(name.clone()),
         };
-        let columns = old.columns.iter().filter_map(|name| Some((name.clone(), successor(name)?))).collect();
+        let columns = old
+            .columns
+            .iter()
+            .filter_map(|name| Some((name.clone(), successor(name)?)))
+            .collect();
         let is_altered = match method {
             Method::InPlace => self.ddl(&format!("ALTER TABLE {table} {clause}")),
-            Method::GhOst => self.swap(table, "/* gh-ost */", [&format!("_{table}_gho"), &format!("_{table}_del")], &clause, columns),
+            Method::GhOst => self.swap(
+                table,
+                "/* gh-ost */",
+                [&format!("_{table}_gho"), &format!("_{table}_del")],
+                &clause,
+                columns,
+            ),
             Method::ManualSwap => self.swap(table, "", ["fresh", "stale"], &clause, columns),
         };
         if is_altered && matches!(change, Change::DropColumn | Change::RenameColumn) {
@@ -270,14 +305,20 @@ impl Sequence<'_> {
     fn swap(&mut self, table: &str, comment: &str, [new, old]: [&str; 2], clause: &str, columns: Vec<(String, String)>) -> bool {
         let is_altered = self.ddl(&format!("CREATE {comment} TABLE {new} LIKE {table}"))
             && self.ddl(&format!("ALTER {comment} TABLE {new} {clause}"))
-            && self.testbed.on_source(&Statement::Fill { from: table.into(), to: new.into(), columns })
+            && self.testbed.on_source(&Statement::Fill {
+                from: table.into(),
+                to: new.into(),
+                columns,
+            })
             && self.ddl(&format!("RENAME {comment} TABLE {table} TO {old}, {new} TO {table}"));
         self.ddl(&format!("DROP {comment} TABLE {}", if is_altered { old } else { new }));
         is_altered
     }
 
     fn add_foreign_row(&mut self) {
-        let Some(table) = self.testbed.target_tables().remove("t") else { return };
+        let Some(table) = self.testbed.target_tables().remove("t") else {
+            return;
+        };
         for offset in [LARGE, 0] {
             let mut row = self.new_row(2, &data_columns(&table), offset);
             if self.setup.ownership == Ownership::Origin {
@@ -290,12 +331,20 @@ impl Sequence<'_> {
     }
 
     fn add_foreign_column(&mut self) {
-        if !self.testbed.on_target(&Statement::Ddl(format!("ALTER TABLE t ADD {FOREIGN_COLUMN} INT"))) {
+        if !self
+            .testbed
+            .on_target(&Statement::Ddl(format!("ALTER TABLE t ADD {FOREIGN_COLUMN} INT")))
+        {
             return;
         }
         for row in self.testbed.target_tables().remove("t").unwrap_or_default().rows {
             let (id, value) = (row["id"], 1_000 + self.unique_number());
-            self.testbed.on_target(&Statement::Update { table: "t".into(), id, column: FOREIGN_COLUMN.into(), value });
+            self.testbed.on_target(&Statement::Update {
+                table: "t".into(),
+                id,
+                column: FOREIGN_COLUMN.into(),
+                value,
+            });
             self.oracle.add_note(id, value);
         }
     }
@@ -315,19 +364,72 @@ impl Sequence<'_> {
         if !completes_copies {
             return self.oracle.check_kept_data(&target);
         }
-        let sources = [(self.name, self.name), ("s", "t")].map(|(source, target)| Some((self.testbed.source_table(source)?, target)));
-        self.oracle.check(&self.setup, &sources.into_iter().flatten().collect::<Vec<_>>(), &target)
+        let sources =
+            [(self.name, self.name), ("s", "t")].map(|(source, target)| Some((self.testbed.source_table(source)?, target)));
+        self.oracle
+            .check(&self.setup, &sources.into_iter().flatten().collect::<Vec<_>>(), &target)
     }
 
-    /// Lets the table of an earlier `t` store the rows of a new one.
-    fn restore_first_definition(&mut self) {
-        let name = self.name;
+    /// Saves and deletes the rows of `t`.
+    fn move_old_rows(&mut self, table: &str) {
+        for row in self.target_rows(table).into_iter().filter(|row| row["id"] < 100) {
+            self.testbed.on_target(&Statement::Delete {
+                table: table.into(),
+                id: row["id"],
+            });
+            self.oracle.saved_rows.push(row);
+        }
+    }
+
+    /// Saves and corrects the large values in rows that have no source.
+    fn correct_large_values(&mut self, table: &str) {
+        let sources = [(self.name, self.name), ("s", "t")]
+            .into_iter()
+            .filter(|(_, target)| *target == table);
+        let current: Vec<i64> = sources
+            .flat_map(|(source, _)| self.rows(source))
+            .map(|row| row["id"])
+            .collect();
+        for row in self
+            .target_rows(table)
+            .into_iter()
+            .filter(|row| !current.contains(&row["id"]))
+        {
+            for (column, _) in row.iter().filter(|(_, value)| **value > LARGE) {
+                self.testbed.on_target(&Statement::Update {
+                    table: table.into(),
+                    id: row["id"],
+                    column: column.clone(),
+                    value: 0,
+                });
+            }
+            self.oracle.saved_rows.push(row);
+        }
+    }
+
+    fn target_rows(&mut self, table: &str) -> Vec<Row> {
+        self.testbed.target_tables().remove(table).unwrap_or_default().rows
+    }
+
+    /// Lets what is left of an earlier table store the rows of a new one. `missing` is the column that the stop has asked for.
+    fn match_source(&mut self, name: &str, missing: Option<&str>) {
         let table = self.testbed.target_tables().remove(name).unwrap_or_default();
-        let origin = if self.setup.ownership == Ownership::Origin { "site, " } else { "" };
-        let widened = data_columns(&table).into_iter().map(|column| format!("MODIFY {column} BIGINT"));
+        let origin = if self.setup.ownership == Ownership::Origin {
+            "site, "
+        } else {
+            ""
+        };
+        let widened = data_columns(&table)
+            .into_iter()
+            .map(|column| format!("MODIFY {column} BIGINT"));
+        let added = ["v", "n"]
+            .into_iter()
+            .chain(missing)
+            .map(|column| format!("ADD {column} BIGINT"));
         let key = format!("MODIFY id INT NOT NULL, DROP PRIMARY KEY, ADD PRIMARY KEY ({origin}id)");
-        for clause in widened.chain(["ADD v INT".into(), "ADD n INT".into(), key]) {
-            self.testbed.on_target(&Statement::Ddl(format!("ALTER TABLE {name} {clause}")));
+        for clause in widened.chain(added).chain([key]) {
+            self.testbed
+                .on_target(&Statement::Ddl(format!("ALTER TABLE {name} {clause}")));
         }
     }
 
@@ -335,18 +437,24 @@ impl Sequence<'_> {
     fn answer(&mut self, stop: &Stop) -> Result<(), String> {
         self.oracle.give_up(&stop.text);
         self.oracle.has_skipped |= stop.remedy == Some(Remedy::Skip);
+        let is_named = |table: &&str| {
+            [format!(".{table} on the target"), format!("`{table}` CHANGE")]
+                .iter()
+                .any(|words| stop.text.contains(words))
+        };
+        let table = ["t_x", "x"].into_iter().find(is_named).unwrap_or("t");
         if stop.text.contains("make the same change on every shard") {
             self.alter_shard();
         } else if stop.text.contains("to another table") {
-            for (table, snapshot) in self.testbed.target_tables() {
-                let is_moved = |row: &Row| stop.text.contains(&format!(".{table} on the target")) && row["id"] < 100;
-                for row in snapshot.rows.into_iter().filter(is_moved) {
-                    self.testbed.on_target(&Statement::Delete { table: table.clone(), id: row["id"] });
-                    self.oracle.saved_rows.push(row);
-                }
-            }
+            self.move_old_rows(table);
+        } else if stop.text.contains("those that do not fit") || stop.text.contains("error 1264") {
+            self.correct_large_values(table);
         } else if stop.text.contains("expected the same columns and key") {
-            self.restore_first_definition();
+            let missing = stop
+                .text
+                .split_once("found no column `")
+                .and_then(|(_, rest)| rest.split('`').next());
+            self.match_source(table, missing);
         } else if stop.sql.is_empty() && stop.remedy.is_none() {
             return Err(format!("the operator cannot follow the fix: {}", stop.text));
         }
@@ -356,5 +464,10 @@ impl Sequence<'_> {
 }
 
 fn data_columns(table: &Snapshot) -> Vec<String> {
-    table.columns.iter().filter(|column| !FIXED_COLUMNS.contains(&column.as_str())).cloned().collect()
+    table
+        .columns
+        .iter()
+        .filter(|column| !FIXED_COLUMNS.contains(&column.as_str()))
+        .cloned()
+        .collect()
 }

@@ -64,7 +64,8 @@ impl Setup {
 
     fn is_valid(&self) -> bool {
         let can_share = matches!(self.ownership, Ownership::Condition | Ownership::Origin | Ownership::Merge);
-        let can_flow_back = self.ownership != Ownership::Origin && self.ownership != Ownership::HiddenFilter && self.deletes == Deletes::Applied;
+        let can_flow_back =
+            self.ownership != Ownership::Origin && self.ownership != Ownership::HiddenFilter && self.deletes == Deletes::Applied;
         (can_share || self.shard == Shard::None)
             && (can_flow_back || !self.is_two_way)
             && (self.ownership, self.deletes) != (Ownership::Merge, Deletes::Marked)
@@ -100,9 +101,21 @@ impl Setup {
             Ownership::Merge => (None, "merge = true".into()),
         };
         let conditions: Vec<String> = filter.map(str::to_owned).into_iter().chain(narrowing).collect();
-        let filter = if conditions.is_empty() { String::new() } else { format!("where = \"{}\"", conditions.join(" AND ")) };
-        let marks = if self.deletes == Deletes::Marked { "on_delete = { set = \"deleted_at\" }" } else { "" };
-        let skips = if self.deletes == Deletes::Skipped { "on_delete = \"skip\"" } else { "" };
+        let filter = if conditions.is_empty() {
+            String::new()
+        } else {
+            format!("where = \"{}\"", conditions.join(" AND "))
+        };
+        let marks = if self.deletes == Deletes::Marked {
+            "on_delete = { set = \"deleted_at\" }"
+        } else {
+            ""
+        };
+        let skips = if self.deletes == Deletes::Skipped {
+            "on_delete = \"skip\""
+        } else {
+            ""
+        };
         format!("schema = \"{schema}\"\ntable = '{table}'\n{filter}\n{setting}\n{marks}{skips}\n")
     }
 }

@@ -21,10 +21,22 @@ pub struct Snapshot {
 pub enum Statement {
     Ddl(String),
     Insert(String, Row),
-    Update { table: String, id: i64, column: String, value: i64 },
-    Delete { table: String, id: i64 },
+    Update {
+        table: String,
+        id: i64,
+        column: String,
+        value: i64,
+    },
+    Delete {
+        table: String,
+        id: i64,
+    },
     /// Copies all rows. `columns` has the names in both tables.
-    Fill { from: String, to: String, columns: Vec<(String, String)> },
+    Fill {
+        from: String,
+        to: String,
+        columns: Vec<(String, String)>,
+    },
 }
 
 #[derive(Clone, Debug)]

@@ -12,9 +12,9 @@ use peer_schema::row::Row;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{Column, ColumnKind};
 
-use crate::canonical;
 use crate::error::Error;
 use crate::flavor::Flavor;
+use crate::schema::canonical;
 use crate::sink::rows::generated_zone::GeneratedZone;
 use crate::sink::rows::literal;
 use crate::sink::rows::statement::DISJUNCTS_MAX;

@@ -20,11 +20,11 @@ use peer_schema::table::{SchemaId, TableKind};
 use tracing::debug;
 
 use self::child_sql::{ChildSql, ROWS_PER_WRITE};
-use crate::base_table::write_lock;
 use crate::error::Error;
 use crate::flavor::Flavor;
+use crate::schema::base_table::write_lock;
 use crate::session::Session;
-use crate::session_settings::strict_mode;
+use crate::session::session_settings::strict_mode;
 use crate::sink::rows::generated_check::other_values;
 use crate::sink::rows::generated_zone::set_time_zone;
 use crate::sink::rows::packet::ROWS_TIMEOUT;

@@ -11,7 +11,7 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
 use crate::error::Error;
-use crate::object_lock::ObjectLock;
+use crate::meta::object_lock::ObjectLock;
 use crate::session::Session;
 
 const INSTALLED: &str = "installed_object";
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn object_tables_match_golden_file() {
-        let golden = include_str!("../../../tests/golden/v1/peer_meta.sql");
+        let golden = include_str!("../../../../tests/golden/v1/peer_meta.sql");
         for (name, definition) in [(INSTALLED, INSTALLED_DEFINITION), (STORED, STORED_DEFINITION)] {
             assert!(golden.contains(&format!("`{name}` {definition};")), "{name}");
         }

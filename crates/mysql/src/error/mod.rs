@@ -4,10 +4,14 @@
 //! users read `diagnostic()`. No variant holds a job's password. Keys, statements and the server's messages are `Redactable`:
 //! `Display` hides them, while `message()` includes them for authorized callers.
 
+pub mod error_fix;
+pub(crate) mod server_message;
+pub(crate) mod suggested_sql;
+
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::error_fix::key_fix;
+use crate::error::error_fix::key_fix;
 use peer_flow::error::{DatabaseFailure, FlowError};
 use peer_flow::login::credentials::UnusableSecret;
 use peer_replication::apply::ConflictKind;
@@ -24,7 +28,7 @@ use peer_schema::sql::name::TableName;
 use peer_schema::table::SchemaId;
 use thiserror::Error;
 
-use crate::error_fix::{pin_fix, suggested_fix};
+use crate::error::error_fix::{pin_fix, suggested_fix};
 
 const RETRIED: &str = "The operation is retried. If this persists, check the server.";
 const REPORT: &str = "this is a bug or an unsupported server: report it, and include the server version";

@@ -4,6 +4,13 @@
 //! A peer creates one [`Connector`] when it starts, and a command that logs in by itself creates its own. Every login takes a
 //! [`Database`], which only a connector can create.
 
+pub mod credentials;
+pub(crate) mod driver_proxy;
+pub mod group_primaries;
+pub mod last_fences;
+pub(crate) mod registry;
+pub mod statement_echo;
+
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -11,11 +18,11 @@ use peer_flow::login::credentials::{Credentials, UnusableSecret, credentials_of}
 use peer_flow::login::secrets::SecretStore;
 use peer_replication::job::database::DatabaseSpec;
 
+use crate::connector::group_primaries::GroupPrimaries;
+use crate::connector::last_fences::LastFences;
+use crate::connector::statement_echo::StatementEcho;
 use crate::error::Error;
-use crate::group_primaries::GroupPrimaries;
-use crate::last_fences::LastFences;
-use crate::statement_echo::StatementEcho;
-use crate::tls::TlsOffers;
+use crate::protocol::tls::TlsOffers;
 
 /// Clones share their state.
 #[derive(Clone, Debug)]

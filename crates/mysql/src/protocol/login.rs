@@ -22,11 +22,11 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::authentication::{Authentication, Identity};
 use crate::error::Error;
-use crate::packet_socket::PacketSocket;
-use crate::tls::{self, TlsOffers};
-use crate::unix_socket;
+use crate::protocol::authentication::{Authentication, Identity};
+use crate::protocol::packet_socket::PacketSocket;
+use crate::protocol::tls::{self, TlsOffers};
+use crate::protocol::unix_socket;
 
 /// Collation ID of `utf8mb4_general_ci`, which every server supports.
 const COLLATION: u8 = 45;

@@ -1,13 +1,16 @@
 //! What an operator can do about the errors that a server returns.
 
-use crate::public_key::PRINT_KEY_FINGERPRINT;
 use peer_replication::diagnostic::redactable::Redactable;
 use peer_replication::diagnostic::{Action, Remedy, Side};
 use peer_replication::redactable;
 use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 
-use crate::server_message;
+use crate::error::server_message;
+
+/// End of a sentence that tells the operator how to get the correct fingerprint of a key.
+pub const PRINT_KEY_FINGERPRINT: &str =
+    "`openssl pkey -pubin -in public_key.pem -outform der | sha256sum` prints in the server's data directory";
 
 /// Errors that the expression of a generated column raises for an unsuitable value.
 pub(crate) const NOT_COMPUTABLE: [u16; 9] = [1292, 1365, 1366, 1411, 1690, 3140, 3141, 3156, 3751];

@@ -9,13 +9,13 @@ use peer_schema::quote;
 use peer_schema::sql::name::TableName;
 use peer_upgrade::meta_schema::{FORMER_TABLES, MetaFacts, format_query};
 
-use crate::base_table;
 use crate::error::Error;
+use crate::schema::base_table;
 use crate::session::Session;
 
 const NO_SUCH_SCHEMA: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1146;
-const NO_SUCH_COLUMN: u16 = 1054;
+pub(crate) const NO_SUCH_COLUMN: u16 = 1054;
 const INVALID_JSON: u16 = 3141;
 
 /// Name of the table that marks the shadow schema. The other tables there can have any name.
@@ -26,6 +26,10 @@ pub(crate) const MARK: &str = "peer_meta_mark";
 pub const TARGET_NAME: &str = "IF(JSON_VALID(definition), \
     CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
     COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name)), CONCAT_WS('.', schema_name, table_name))";
+
+/// The indexed column of `table_definition` that the server computes from `TARGET_NAME`, in lowercase. It is no part of the format:
+/// older peers neither see nor outdate it, and without it a job scans the table.
+pub(crate) const TARGET_KEY: &str = "target_key";
 
 /// Whether a meta schema can hold a table of this name.
 pub(crate) fn is_own_table(name: &str) -> bool {

@@ -17,7 +17,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use crate::error::Error;
-use crate::error_fix::pin_fix;
+use crate::error::error_fix::pin_fix;
 
 const SET_CA: &str = "set `ca` to the PEM certificate of the CA that signed the server's certificate";
 

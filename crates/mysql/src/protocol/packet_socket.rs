@@ -12,8 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
-use crate::source::binlog::dump_feed::{FeedError, server_error};
-use crate::tls::handshake_error;
+use crate::protocol::tls::handshake_error;
 
 /// Maximum size of a received packet. Login packets have a few hundred bytes, and error messages slightly more.
 const PACKET_BYTES_MAX: usize = 1 << 20;
@@ -26,6 +25,28 @@ pub(crate) struct PacketSocket {
     address: String,
     /// Sequence number of the next packet of the current command.
     sequence: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ErrorPacket {
+    pub code: u16,
+    pub message: String,
+}
+
+impl ErrorPacket {
+    /// Accepts a packet with or without an SQLSTATE before the message. Returns `None` if it has no error number.
+    pub(crate) fn parse(packet: &[u8]) -> Option<Self> {
+        let (&[_, low, high], text) = packet.split_first_chunk()?;
+        let text = if text.first() == Some(&b'#') {
+            text.get(6..).unwrap_or_default()
+        } else {
+            text
+        };
+        Some(Self {
+            code: u16::from_le_bytes([low, high]),
+            message: String::from_utf8_lossy(text).into_owned(),
+        })
+    }
 }
 
 impl PacketSocket {
@@ -95,7 +116,9 @@ impl PacketSocket {
     pub(crate) async fn read_response(&mut self, operation: &'static str) -> Result<Vec<u8>, Error> {
         let body = self.read().await?;
         if body.first() == Some(&0xff) {
-            return Err(self.explain(operation, server_error(&body)));
+            let refusal =
+                ErrorPacket::parse(&body).ok_or_else(|| self.lost("received an error packet without an error number"))?;
+            return Err(self.explain(operation, refusal));
         }
         Ok(body)
     }
@@ -116,11 +139,8 @@ impl PacketSocket {
         self.socket
     }
 
-    pub(crate) fn explain(&self, operation: &'static str, error: FeedError) -> Error {
-        match error {
-            FeedError::Server { code, message } => Error::server(self.address.clone(), operation, code, message),
-            FeedError::Damaged(error) => self.lost(&error.to_string()),
-        }
+    pub(crate) fn explain(&self, operation: &'static str, refusal: ErrorPacket) -> Error {
+        Error::server(self.address.clone(), operation, refusal.code, refusal.message)
     }
 
     pub(crate) fn lost(&self, reason: &str) -> Error {

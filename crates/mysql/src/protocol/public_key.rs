@@ -11,10 +11,6 @@ use rustls_pki_types::pem::PemObject;
 /// What OAEP with SHA-1 takes of a block.
 const PADDING_BYTES: usize = 42;
 
-/// End of a sentence that tells the operator how to get the correct fingerprint of a key.
-pub const PRINT_KEY_FINGERPRINT: &str =
-    "`openssl pkey -pubin -in public_key.pem -outform der | sha256sum` prints in the server's data directory";
-
 pub(crate) struct ServerKey(SubjectPublicKeyInfoDer<'static>);
 
 impl ServerKey {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::public_key::ServerKey;
+use crate::protocol::public_key::ServerKey;
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256};
 use peer_replication::diagnostic::{Diagnostic, ErrorCode};
@@ -14,7 +14,7 @@ use peer_schema::printable::{one_line, shortened};
 use tokio::time::timeout;
 
 use crate::error::Error;
-use crate::packet_socket::PacketSocket;
+use crate::protocol::packet_socket::PacketSocket;
 
 const OK: u8 = 0;
 const MORE_DATA: u8 = 1;

@@ -17,12 +17,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::authentication::Identity;
 use crate::connector::Database;
 use crate::error::Error;
-use crate::login::{ClientOptions, PendingLogin};
-use crate::packet_socket::{PacketSocket, Socket};
-use crate::response_guard::{ResponseBudget, ResponseGuard};
+use crate::protocol::authentication::Identity;
+use crate::protocol::login::{ClientOptions, PendingLogin};
+use crate::protocol::packet_socket::{PacketSocket, Socket};
+use crate::protocol::response_guard::{ResponseBudget, ResponseGuard};
 
 /// Buffer size for each direction of each connection.
 const PASS_BYTES: usize = 64 << 10;

@@ -13,7 +13,7 @@ use mysql_common::proto::Text;
 use mysql_common::row::{Row, RowDeserializer};
 
 use crate::error::Error;
-use crate::packet_socket::PacketSocket;
+use crate::protocol::packet_socket::PacketSocket;
 
 /// A row's values by column name, without those that are NULL.
 pub(crate) type TextRow = BTreeMap<String, String>;
