@@ -107,7 +107,7 @@ impl Comparison<'_> {
                 self.describe(format!("column {name} is gone despite `on_ddl`")),
             ));
         }
-        // The rows of a shared table cannot be told apart, so its shards' statements apply to all.
+        // The rows of a shared table cannot be told apart, so its shards narrow a column for all. They never drop one.
         let has_foreign_rows = !self.model.foreign.is_empty() && !self.topology.is_merged();
         let may_stay = |name: &String| has_foreign_rows || self.model.missed_columns.contains(name);
         for line in &mut expected {
@@ -118,7 +118,7 @@ impl Comparison<'_> {
         actual.retain(|[kind, name, _]| {
             kind != "column"
                 || has_column(&expected, name)
-                || !(must_keep_columns || may_stay(name) || ADDED.contains(&name.as_str()))
+                || !(must_keep_columns || self.topology.is_merged() || may_stay(name) || ADDED.contains(&name.as_str()))
         });
         self.require_equal("definition", expected.clone(), actual)?;
         let columns = expected.into_iter().filter(|[kind, ..]| kind == "column");

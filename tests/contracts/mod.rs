@@ -5,6 +5,7 @@ mod cell;
 mod evidence;
 mod gaps;
 mod reference;
+mod sequences;
 mod shards;
 mod statements;
 mod topic;

@@ -2,6 +2,7 @@
 
 mod corpus;
 mod crash_recovery;
+mod event_costs;
 mod exact_definitions;
 mod mapped_tables;
 mod older_target;

@@ -66,13 +66,19 @@ fn roll(cluster: &TestCluster) {
         "INSERT INTO {}.s1 VALUES (5, 50, 'g', 'y')",
         "ALTER TABLE {}.s1 MODIFY d VARCHAR(9) DEFAULT 'd'",
         "ALTER TABLE {}.s1 DROP c",
+        "INSERT INTO {}.s1 VALUES (7, 'h', 'z')",
     ]);
+    cluster.await_rows(servers().target, "1a,2b,3c,4d,5g,6e,7h,8f");
+    // With `merge`, the column may have an application's values, so only the operator drops it.
+    assert_eq!(cluster.target_number("SELECT c FROM {}.t WHERE id = 3"), 30);
+    cluster.on_target(&["ALTER TABLE {}.t DROP c"]);
+    cluster.on_source(&["INSERT INTO {}.s2 VALUES (10, 'i', 'z')"]);
     await_union(cluster, "id, v, d", &SHARDS);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
-fn p1_column_is_added_with_the_first_shard_and_dropped_with_the_last() {
+fn p1_column_is_added_with_the_first_shard_and_kept_after_the_last() {
     let cluster = merged("shards", &["/s[0-9]/"]);
     roll(&cluster);
     cluster.on_source(&["CREATE TABLE {}.s3 LIKE {}.s1", "INSERT INTO {}.s3 VALUES (9, 'h', 'z')"]);

@@ -15,17 +15,13 @@ pub fn write_rows(db: &mut Databases<'_>) {
     for table in db.topology.tables() {
         let name = table.name();
         let id = Site::B.first_id() + db.next_number();
-        let mut columns = db.model(*table).known_columns.clone();
+        let columns = db.model(*table).known_columns.clone();
         let texts = columns
             .iter()
             .filter(|column| ["site", "name", "note"].contains(&column.as_str()));
         let mut assignments: Vec<String> = texts.map(|column| format!("{column} = 'foreign'")).collect();
         assignments.push(format!("id = {id}, v = 0"));
         db.run(Site::B, &format!("INSERT INTO {name} SET {}", assignments.join(", ")));
-        // A shared table loses a column with its last shard.
-        if db.topology.is_merged() {
-            columns.retain(|column| !column.starts_with('c'));
-        }
         let mut rows = db
             .session(Site::B)
             .try_rows(&format!("SELECT {} FROM {name} WHERE id = {id}", columns.join(", ")))

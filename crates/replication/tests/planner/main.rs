@@ -93,9 +93,7 @@ fn every_cell_is_safe_with_foreign_rows() {
 
 #[test]
 fn random_sequences_lose_nothing_and_reach_no_dead_end() {
-    let seeds = std::env::var("PLANNER_SEEDS").unwrap_or_else(|_| "0..300".into());
-    let (from, to) = seeds.split_once("..").unwrap();
-    run_seeds(from.parse().unwrap()..to.parse().unwrap());
+    run_seeds(scenario::selected_seeds(0..300));
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::iter::Peekable;
 
 use peer_replication::contract::{Filler, RowSet};
 
+use super::super::scenario::Row;
 use super::database::{Table, default_value};
-use crate::scenario::Row;
 
 pub fn contains(rows: &RowSet, table: &Table, row: &Row) -> bool {
     let known = |column: &str| {

@@ -9,7 +9,7 @@ use peer_schema::definition::{
 };
 use peer_schema::sql::name::TableName;
 
-use crate::scenario::{Row, Snapshot, Statement};
+use super::super::scenario::{Row, Snapshot, Statement};
 
 pub const SCHEMA: &str = "shop";
 pub const DUPLICATE_KEY: u16 = 1062;

@@ -5,10 +5,10 @@ use peer_replication::diagnostic::{Diagnostic, ErrorCode, Remedy};
 use peer_replication::planner::{ProtectedRows, RepairLimits};
 use peer_schema::table::{RowKind, TableSchema};
 
+use super::super::scenario::Row;
 use super::condition::{contains, matches_filter};
 use super::database::Table;
 use super::executor::{Interruption, refusal};
-use crate::scenario::Row;
 
 /// Returns the target's columns and values for a source row; `None` if the rule excludes it.
 fn project(source: &TableSchema, row: &Row) -> Option<Vec<(String, Option<i64>)>> {

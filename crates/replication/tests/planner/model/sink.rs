@@ -21,10 +21,10 @@ use peer_replication::stream::{
 use peer_schema::definition::ServerVersion;
 use peer_schema::table::{SchemaId, TableSchema};
 
+use super::super::scenario::Setup;
 use super::executor::{Interruption, Target, refusal};
 use super::rows;
 use super::source::{Logged, Source, gtid};
-use crate::scenario::Setup;
 
 pub struct Sink {
     settings: TargetSettings,

@@ -11,8 +11,8 @@ use peer_schema::definition::ChangeIntent;
 use peer_schema::sql::name::TableName;
 use peer_schema::table::{TableSchema, reshape};
 
+use super::super::scenario::{Row, Statement};
 use super::database::{Database, define, qualified, session};
-use crate::scenario::{Row, Statement};
 
 #[derive(Clone, Debug)]
 pub enum Logged {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use peer_replication::diagnostic::{ActionLine, Diagnostic, ErrorCode, Remedy};
 use peer_replication::scope::ALL_TABLES;
 
+use super::super::scenario::{Setup, Snapshot, Statement, Stop, Testbed, short_name};
 use super::database::{SCHEMA, qualified};
 use super::executor::{Crashes, Interruption, Target};
 use super::sink::Sink;
 use super::source::{Source, gtid};
-use crate::scenario::{Setup, Snapshot, Statement, Stop, Testbed, short_name};
 
 pub struct World {
     source: Source,

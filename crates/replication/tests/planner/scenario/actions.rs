@@ -1,5 +1,7 @@
 //! The things that happen in a sequence.
 
+use std::ops::Range;
+
 use itertools::iproduct;
 
 use super::setup::Setup;
@@ -98,6 +100,14 @@ impl Action {
             .chain(others)
             .collect()
     }
+}
+
+/// Returns the seeds in `PLANNER_SEEDS`, or else `default`.
+pub fn selected_seeds(default: Range<u64>) -> Range<u64> {
+    std::env::var("PLANNER_SEEDS").map_or(default, |seeds| {
+        let (from, to) = seeds.split_once("..").unwrap();
+        from.parse().unwrap()..to.parse().unwrap()
+    })
 }
 
 pub fn random_sequence(seed: u64) -> (Setup, Vec<Action>) {

@@ -8,7 +8,7 @@ mod run;
 mod setup;
 mod testbed;
 
-pub use actions::{Action, Change, Method, random_sequence};
+pub use actions::{Action, Change, Method, random_sequence, selected_seeds};
 pub use run::run;
 pub use setup::{Setup, Shard};
 pub use testbed::{Row, Snapshot, Statement, Stop, Testbed, short_name};
